@@ -1,6 +1,7 @@
 // What the scripts share that use a page as people would, in a headless Chromium.
 //
-// Chromium is `$CHROMIUM` or found on the PATH. Its driver is pinned in `examples/game/package.json` and installed below cargo's target directory.
+// Chromium is `$CHROMIUM` or found on the PATH. Its driver is pinned in `examples/game/package.json` and installed
+// below cargo's target directory.
 "use strict";
 const assert = require("node:assert/strict");
 const { spawnSync } = require("node:child_process");

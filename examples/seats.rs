@@ -1,9 +1,9 @@
 //! How do I test a server of my own against crashes and partitions?
 //!
-//! A match has numbered seats, and a player may ask for one on any node. The story cuts the network and kills a node while players come; at
-//! its end everybody has a seat, and nobody the seat of another. It happens in a simulation, under ten seeds, each played twice to see that
-//! it is the same, in virtual time. `--with-a-bug` has the servers look whether a seat is free and then take it, and shows how a failure
-//! reads: that ends with an error, as it should.
+//! A match has numbered seats, and a player may ask for one on any node. The story cuts the network and kills a node
+//! while players come; at its end everybody has a seat, and nobody the seat of another. It happens in a simulation,
+//! under ten seeds, each played twice to see that it is the same, in virtual time. `--with-a-bug` has the servers look
+//! whether a seat is free and then take it, and shows how a failure reads: that ends with an error, as it should.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! Who is in this room, on whichever node?
 //!
-//! Each node tracks its own players, and every node can follow a room. When a node dies without goodbye its players leave everywhere. A player on
-//! two devices, or one that has reconnected on another node, stays in the room as long as one of her sessions does.
+//! Each node tracks its own players, and every node can follow a room. When a node dies without goodbye its players
+//! leave everywhere. A player on two devices, or one that has reconnected on another node, stays in the room as long as
+//! one of her sessions does.
 
 use std::error::Error;
 

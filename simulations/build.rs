@@ -1,5 +1,6 @@
-//! Notes the commit that the program is built of, so that whoever is told of a broken promise knows what to check out, wherever the program
-//! was copied to. `HEADCOUNT_COMMIT` of the environment goes before what git says, for trees that are built without their history.
+//! Notes the commit that the program is built of, so that whoever is told of a broken promise knows what to check out,
+//! wherever the program was copied to. `HEADCOUNT_COMMIT` of the environment goes before what git says, for trees that
+//! are built without their history.
 
 use std::path::Path;
 use std::process::Command;

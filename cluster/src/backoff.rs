@@ -1,7 +1,8 @@
 //! When to try again: exponential waits with jitter.
 //!
-//! Each wait is drawn from the upper half of a span that doubles up to a cap. The jitter keeps nodes that lost the same peer
-//! at the same moment from coming back to it at the same moment; the lower bound keeps a retry from being immediate.
+//! Each wait is drawn from the upper half of a span that doubles up to a cap. The jitter keeps nodes that lost the same
+//! peer at the same moment from coming back to it at the same moment; the lower bound keeps a retry from being
+//! immediate.
 
 use std::time::Duration;
 

@@ -3,8 +3,8 @@
 //! A stamp is 48 bits of milliseconds and 16 bits of counter, so that it sorts as one `u64` and says roughly
 //! when. The clock never goes back, is ahead of every stamp it has issued or accepted, and does not follow
 //! a peer that is further ahead than [`HlcClock::max_skew_ms`]: one broken clock must not drag the cluster's along.
-//! Stamps order writes and nothing else: when something expires is a matter of wall time, which no peer's clock can push.
-//! Nothing here reads a clock; shells hand the time in, so that a simulation can own it.
+//! Stamps order writes and nothing else: when something expires is a matter of wall time, which no peer's clock can
+//! push. Nothing here reads a clock; shells hand the time in, so that a simulation can own it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -43,8 +43,8 @@ pub trait WallClock: Send + Sync + fmt::Debug + 'static {
 pub struct SystemClock;
 
 impl WallClock for SystemClock {
-    /// As of the kernel's last tick, a few milliseconds ago at most: every write asks, and the exact time costs 30 ns, a
-    /// fourth of the fastest write.
+    /// As of the kernel's last tick, a few milliseconds ago at most: every write asks, and the exact time costs 30 ns,
+    /// a fourth of the fastest write.
     #[cfg(target_os = "linux")]
     fn now(&self) -> WallMs {
         let since = rustix::time::clock_gettime(rustix::time::ClockId::RealtimeCoarse);

@@ -1,8 +1,8 @@
 //! One node of a cluster, put together: the sockets, gossip, and the core that decides.
 //!
-//! `start` binds and lets the core find its way in; from then on one loop gives the core gossip and time, and small tasks serve each
-//! connection. All of them run on the calling thread. Dropping the [`Cluster`] ends them at once and without a word, as a crash would;
-//! [`Cluster::leave`] says goodbye first.
+//! `start` binds and lets the core find its way in; from then on one loop gives the core gossip and time, and small
+//! tasks serve each connection. All of them run on the calling thread. Dropping the [`Cluster`] ends them at once and
+//! without a word, as a crash would; [`Cluster::leave`] says goodbye first.
 
 use std::fmt;
 use std::future::pending;
@@ -44,8 +44,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Binds, asks the seeds and joins. Returns after the first round of asking, however it went, unless that is an error or
-    /// `require_join` is set; the rest is told by events.
+    /// Binds, asks the seeds and joins. Returns after the first round of asking, however it went, unless that is an
+    /// error or `require_join` is set; the rest is told by events.
     ///
     /// # Errors
     /// [`StartError`]; nothing is left running.
@@ -129,8 +129,8 @@ impl Cluster {
         self.hub.drive(|core, now| core.declare_gone(now, origin, reason));
     }
 
-    /// Says goodbye: what is queued on the links goes out, then a goodbye, and each peer confirms it. Then, or at the deadline,
-    /// everything stops. No events are told from here on, so that nobody needs to take them.
+    /// Says goodbye: what is queued on the links goes out, then a goodbye, and each peer confirms it. Then, or at the
+    /// deadline, everything stops. No events are told from here on, so that nobody needs to take them.
     pub async fn leave(self, deadline: Duration) -> Parting {
         let hub = &self.hub;
         hub.events.silence();
@@ -180,7 +180,8 @@ async fn bind(config: &ClusterConfig, world: &World) -> Result<Sockets, StartErr
     Err(StartError::NoFreePort { first: config.listen, last: config.listen.port() + config.spare_ports })
 }
 
-/// Both protocols on one port. When the system chooses, the port that TCP got may be taken for UDP: then another is tried.
+/// Both protocols on one port. When the system chooses, the port that TCP got may be taken for UDP: then another is
+/// tried.
 async fn bind_at(listen: SocketAddr, world: &World) -> Result<Sockets, StartError> {
     let mut attempts = PORT_ATTEMPTS;
     loop {
@@ -257,7 +258,8 @@ async fn start_gossip(hub: &Hub, datagrams: &Arc<dyn Datagrams>) -> Result<LiveW
     Ok(live)
 }
 
-/// Counts the known nodes, warns at the first rail before the cliff, and notices when gossip has died. Returns whether it is crowded.
+/// Counts the known nodes, warns at the first rail before the cliff, and notices when gossip has died. Returns whether
+/// it is crowded.
 async fn look_after_gossip(hub: &Rc<Hub>, was_crowded: bool) -> bool {
     let Some(gossip) = hub.gossip() else {
         return was_crowded;

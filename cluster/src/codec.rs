@@ -26,8 +26,8 @@ pub fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
 
 /// Encodes a value of a user's type, for [`decode_foreign`].
 ///
-/// Its integers have the length of their type. With variable lengths a reader that expects a `u64` would take the literal `4`, an `i32`, for 8.
-/// Now it gets an error.
+/// Its integers have the length of their type. With variable lengths a reader that expects a `u64` would take the
+/// literal `4`, an `i32`, for 8. Now it gets an error.
 ///
 /// # Errors
 /// [`CodecError::Unencodable`] when its `Serialize` fails, or gives what only a format that describes itself can hold.
@@ -98,7 +98,8 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
 /// Decodes a value of a user's type that fills `bytes` exactly.
 ///
 /// # Errors
-/// [`CodecError`] for anything that [`encode_foreign`] of the same version did not write, and for most values of another type.
+/// [`CodecError`] for anything that [`encode_foreign`] of the same version did not write, and for most values of
+/// another type.
 pub fn decode_foreign<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     decode_bounded(
         bytes,

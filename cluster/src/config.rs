@@ -29,8 +29,8 @@ pub struct ClusterConfig {
     pub cluster: String,
     /// The keys that a process needs to take part; without them everybody does who reaches this node.
     pub keyring: Option<Arc<Keyring>>,
-    /// Settings of the layers above that all nodes must have alike, by name: nodes that differ in one refuse each other. At
-    /// most 8, and names and values of at most 32 bytes.
+    /// Settings of the layers above that all nodes must have alike, by name: nodes that differ in one refuse each
+    /// other. At most 8, and names and values of at most 32 bytes.
     pub alike: BTreeMap<String, String>,
     /// Where this process listens, UDP and TCP on one port. Port 0 lets the system choose one.
     pub listen: SocketAddr,
@@ -44,7 +44,8 @@ pub struct ClusterConfig {
     pub seeds: Vec<String>,
     /// Time between gossip rounds, 50 ms to 5 s. Default 200 ms.
     pub gossip_interval: Duration,
-    /// Suspicion at which a member is Down, 4 to 200; detection takes about this times half the gossip interval. Default 30.
+    /// Suspicion at which a member is Down, 4 to 200; detection takes about this times half the gossip interval.
+    /// Default 30.
     pub phi_threshold: f64,
     /// A gap between heartbeats above this is not taken for the member's rhythm; at least two gossip intervals.
     /// Default 2 s.
@@ -61,7 +62,8 @@ pub struct ClusterConfig {
     pub read_timeout: Duration,
     /// Bound of a TCP connect, and again of the handshake after it; 10 ms to 1 min. Default 2 s.
     pub connect_timeout: Duration,
-    /// First wait before a link is dialled again, 1 ms or more; it doubles up to `backoff_max`, with jitter. Default 100 ms.
+    /// First wait before a link is dialled again, 1 ms or more; it doubles up to `backoff_max`, with jitter. Default
+    /// 100 ms.
     pub backoff_min: Duration,
     /// Longest wait before a link is dialled again, at least `backoff_min`, at most 5 min. Default 5 s.
     pub backoff_max: Duration,
@@ -69,7 +71,8 @@ pub struct ClusterConfig {
     pub max_frame_bytes: usize,
     /// Bytes that may wait in a link's control class, at least 1 KiB. Default 64 KiB.
     pub outbox_control_bytes: usize,
-    /// Bytes that may wait in a link's stream class, at least 1 KiB. A frame is taken while less than this waits. Default 4 MiB.
+    /// Bytes that may wait in a link's stream class, at least 1 KiB. A frame is taken while less than this waits.
+    /// Default 4 MiB.
     pub outbox_stream_bytes: usize,
     /// Bytes that may wait in a link's bulk class, at least 1 KiB. Default 4 MiB.
     pub outbox_bulk_bytes: usize,
@@ -106,8 +109,8 @@ impl ClusterConfig {
         }
     }
 
-    /// How long a member is silent before it is Down: suspicion grows by one for each mean gap between heartbeats, and that gap is about half a gossip
-    /// interval.
+    /// How long a member is silent before it is Down: suspicion grows by one for each mean gap between heartbeats, and
+    /// that gap is about half a gossip interval.
     pub fn detection_time(&self) -> Duration {
         self.gossip_interval.mul_f64(self.phi_threshold / 2.0)
     }

@@ -1,7 +1,7 @@
 //! What the cluster counts of itself, for metrics and for tests.
 //!
-//! Counters only grow, from the start of the node; `links_up`, `known_incarnations` and `clients` are gauges. They are updated where the thing happens
-//! and read as one [`ClusterStats`].
+//! Counters only grow, from the start of the node; `links_up`, `known_incarnations` and `clients` are gauges. They are
+//! updated where the thing happens and read as one [`ClusterStats`].
 
 use crate::link::handshake::Refusal;
 

@@ -1,7 +1,8 @@
 //! What the cluster tells the layer above: who came, who went, and what a peer sent.
 //!
 //! Order matters and is guaranteed per peer: `MemberUp` comes before the first `LinkUp` of that member, frames
-//! arrive between a `LinkUp` and its `LinkDown` in the order in which the peer sent them within a class, and after `MemberGone` nothing more comes of that origin.
+//! arrive between a `LinkUp` and its `LinkDown` in the order in which the peer sent them within a class, and after
+//! `MemberGone` nothing more comes of that origin.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -93,7 +94,8 @@ pub enum ClusterEvent {
         /// Whether the peer said goodbye. Otherwise what was under way may be lost.
         is_goodbye: bool,
     },
-    /// These live nodes, and no others, cannot be reached by all: every node leaves them out when it looks for a key's home. This node may be among them.
+    /// These live nodes, and no others, cannot be reached by all: every node leaves them out when it looks for a key's
+    /// home. This node may be among them.
     LeftOut(BTreeSet<Origin>),
     /// A peer sent a frame.
     Frame {
@@ -121,8 +123,8 @@ pub enum ClusterEvent {
         /// How many seeds accepted this node.
         answered: usize,
     },
-    /// `join_timeout` has passed and no seed is reached, those that were have gone, or there is none but this node itself. Unless it has met others, it goes on
-    /// alone; it keeps trying. Told once.
+    /// `join_timeout` has passed and no seed is reached, those that were have gone, or there is none but this node
+    /// itself. Unless it has met others, it goes on alone; it keeps trying. Told once.
     Alone {
         /// Each seed that was tried, and why it was not reached, in words.
         tried: Vec<(String, String)>,

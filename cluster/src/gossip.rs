@@ -1,12 +1,15 @@
 //! Membership by gossip: the only file that knows chitchat.
 //!
-//! chitchat spreads who exists and judges who lives; this file gives it a socket over our network seam and turns what it shows into
-//! [`Sighting`]s. A node publishes nothing but its id, which of its links are broken, and a key when it leaves.
+//! chitchat spreads who exists and judges who lives; this file gives it a socket over our network seam and turns what
+//! it shows into [`Sighting`]s. A node publishes nothing but its id, which of its links are broken, and a key when it
+//! leaves.
 //!
-//! The cliff: every datagram carries a digest with one entry of up to 85 bytes per known incarnation, and all of it must fit into 65,507 bytes.
-//! Beyond some 700 entries chitchat 0.11 computes a negative room for the rest: a debug build panics, a release build stops answering, and the
-//! whole cluster is affected at once. Hence four rails: dead incarnations are forgotten after [`FORGET_DEAD_AFTER`]; the operator is warned
-//! at 250 and handshakes refuse newcomers at 500; a datagram that would push this node over 650 is not let in; and one over 60,000 bytes is not sent.
+//! The cliff: every datagram carries a digest with one entry of up to 85 bytes per known incarnation, and all of it
+//! must fit into 65,507 bytes. Beyond some 700 entries chitchat 0.11 computes a negative room for the rest: a debug
+//! build panics, a release build stops answering, and the whole cluster is affected at once. Hence four rails: dead
+//! incarnations are forgotten after [`FORGET_DEAD_AFTER`]; the operator is warned at 250 and handshakes refuse
+//! newcomers at 500; a datagram that would push this node over 650 is not let in; and one over 60,000 bytes is not
+//! sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -42,7 +45,8 @@ const FORGET_DEAD_AFTER: Duration = Duration::from_secs(30);
 /// The key by which a node says that it has left.
 const LEFT_KEY: &str = "left";
 
-/// The key by which a node says with which live nodes it has no link: their origins in hexadecimal, with commas. Nodes of the first release have no such key.
+/// The key by which a node says with which live nodes it has no link: their origins in hexadecimal, with commas. Nodes
+/// of the first release have no such key.
 const BROKEN_KEY: &str = "broken";
 
 /// Bytes of a digest's entry after its id: heartbeat and two versions.
@@ -220,7 +224,8 @@ fn chitchat_config(config: &ClusterConfig, me: &Member) -> ChitchatConfig {
             sampling_window_size: 100,
             max_interval: config.max_heartbeat_interval,
             // The mean gap between heartbeats is about half a gossip interval, because each message in either direction
-            // brings one. With the whole interval as the prior, a young cluster took up to twice as long to see a death.
+            // brings one. With the whole interval as the prior, a young cluster took up to twice as long to see a
+            // death.
             initial_interval: config.gossip_interval / 2,
             dead_node_grace_period: FORGET_DEAD_AFTER,
         },
@@ -368,8 +373,8 @@ impl Socket for SeamSocket {
             let (from, read) = match self.next().await {
                 Ok(received) => received,
                 Err(error) => {
-                    // Windows reports a peer's closed port here, Linux a lack of memory. Neither breaks the socket; the pause
-                    // keeps one that is broken from spinning.
+                    // Windows reports a peer's closed port here, Linux a lack of memory. Neither breaks the socket; the
+                    // pause keeps one that is broken from spinning.
                     debug!(node = %self.seam.node, %error, "receiving gossip failed");
                     tokio::time::sleep(Duration::from_millis(100)).await;
                     continue;

@@ -30,9 +30,10 @@ const RANDOM_BITS: u32 = 20;
 
 /// The stable name of a node: 1 to [`MAX_NODE_ID_BYTES`] bytes of `A-Z a-z 0-9 . _ : -`.
 ///
-/// Nodes exchange at most 32 bytes of a name. A longer one travels as its hash and its last 20 bytes, because the names of pods differ in their
-/// end: `game-server-eu-west-1-7d9f8b6c5d-x2x9k` is `189c734de9..t-1-7d9f8b6c5d-x2x9k` for its peers. Equality, order, hash and serialisation are
-/// those of this form, so that all nodes agree on them. The whole text is for people, and only the node itself has it.
+/// Nodes exchange at most 32 bytes of a name. A longer one travels as its hash and its last 20 bytes, because the names
+/// of pods differ in their end: `game-server-eu-west-1-7d9f8b6c5d-x2x9k` is `189c734de9..t-1-7d9f8b6c5d-x2x9k` for its
+/// peers. Equality, order, hash and serialisation are those of this form, so that all nodes agree on them. The whole
+/// text is for people, and only the node itself has it.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct NodeId {
@@ -169,8 +170,8 @@ pub enum InvalidNodeId {
 /// Which start of a node this is. It grows at each start and is never reused.
 ///
 /// It is drawn from the wall clock in its high bits and from a random source in its low ones: a fast restart
-/// differs in the random bits, a clock set back in them too; and a peer that knows a higher one says so in the handshake, after
-/// which the node takes a number above it ([`Incarnation::above`]).
+/// differs in the random bits, a clock set back in them too; and a peer that knows a higher one says so in the
+/// handshake, after which the node takes a number above it ([`Incarnation::above`]).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Incarnation(pub u64);
 

@@ -1,8 +1,8 @@
 //! The nodes of a cluster, and how bytes reach them.
 //!
-//! A [`Cluster`] is one node's view: it finds its peers through a seed list, tells which nodes come and go, and keeps one
-//! ordered link to each. It knows nothing of what the bytes mean. Membership runs over chitchat's gossip on UDP, links
-//! over TCP, both on one advertised `ip:port`.
+//! A [`Cluster`] is one node's view: it finds its peers through a seed list, tells which nodes come and go, and keeps
+//! one ordered link to each. It knows nothing of what the bytes mean. Membership runs over chitchat's gossip on UDP,
+//! links over TCP, both on one advertised `ip:port`.
 //!
 //! # Layout
 //! What decides, without IO, clock or task:

@@ -30,14 +30,15 @@ pub const MAX_BROKEN_LINKS: usize = 16;
 /// The largest handshake message, in bytes, magic and header included.
 pub const MAX_HANDSHAKE_BYTES: usize = 2048;
 
-/// Inbound connections that have not finished their handshake. One more closes the oldest: a node speaks as soon as it is connected, so the
-/// oldest is the one that is least likely to be a node.
+/// Inbound connections that have not finished their handshake. One more closes the oldest: a node speaks as soon as it
+/// is connected, so the oldest is the one that is least likely to be a node.
 pub const MAX_PENDING_HANDSHAKES: usize = 128;
 
 /// Of those, connections from one address, so that one host cannot take the places of all others.
 pub const MAX_PENDING_OF_ADDRESS: usize = 64;
 
-/// Clients that are connected to one node; more are refused. Each costs a file descriptor and a few KiB while it is idle.
+/// Clients that are connected to one node; more are refused. Each costs a file descriptor and a few KiB while it is
+/// idle.
 pub const MAX_CLIENTS: usize = 512;
 
 /// Known incarnations at which the operator is warned: half way to the refusal.
@@ -46,8 +47,8 @@ pub const WARN_INCARNATIONS: usize = 250;
 /// Known incarnations from which no new member is taken. See `gossip` for the cliff that it stays clear of.
 pub const MAX_INCARNATIONS: usize = 500;
 
-/// Known incarnations that no datagram may push this node over, whatever its peers say. Every entry of a digest takes at
-/// most 85 bytes, so that this many fit into one datagram.
+/// Known incarnations that no datagram may push this node over, whatever its peers say. Every entry of a digest takes
+/// at most 85 bytes, so that this many fit into one datagram.
 pub const HARD_INCARNATIONS: usize = 650;
 
 /// The largest gossip datagram that is sent or taken, in bytes. UDP's own limit is 65,507.

@@ -208,7 +208,8 @@ fn a_frame_over_the_cap_or_without_meaning_closes_the_link_with_a_reason_and_a_c
     });
 }
 
-/// A peer that has heard the goodbye rightly tells the node that it is Gone. Under a new incarnation it would come back, and end without a goodbye.
+/// A peer that has heard the goodbye rightly tells the node that it is Gone. Under a new incarnation it would come
+/// back, and end without a goodbye.
 #[test]
 fn a_node_that_leaves_takes_no_new_incarnation() {
     run(async {

@@ -1,5 +1,5 @@
-//! A Socket.IO server that makes the calls which its clients name: those of the crate `socketioxide` that reach other servers.
-//! `play` tests three of them.
+//! A Socket.IO server that makes the calls which its clients name: those of the crate `socketioxide` that reach other
+//! servers. `play` tests three of them.
 
 use std::error::Error;
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! How do I write a Socket.IO server in Rust that runs on several machines?
 //!
-//! A chat with rooms. It is an ordinary server of the crate `socketioxide`; the line with `HeadcountAdapter` lets it reach the clients of
-//! the other servers. Without arguments this starts three servers and says what to try; `--port` starts one.
+//! A chat with rooms. It is an ordinary server of the crate `socketioxide`; the line with `HeadcountAdapter` lets it
+//! reach the clients of the other servers. Without arguments this starts three servers and says what to try; `--port`
+//! starts one.
 
 use std::error::Error;
 use std::process::{ExitCode, Stdio};
@@ -66,7 +67,8 @@ struct Line<'a> {
 #[tokio::main]
 async fn main() -> ExitCode {
     let Arguments { port, listen, seeds } = Arguments::parse();
-    let log = tracing_subscriber::fmt().with_env_filter(EnvFilter::from_default_env()); // `RUST_LOG=info` shows what nodes do
+    // `RUST_LOG=info` shows what nodes do.
+    let log = tracing_subscriber::fmt().with_env_filter(EnvFilter::from_default_env());
     log.with_writer(std::io::stderr).init();
     let outcome = match port {
         Some(port) => serve(port, listen, seeds).await,

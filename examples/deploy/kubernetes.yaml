@@ -1,7 +1,8 @@
-# Three nodes that find each other by the name of a service. The image is yours: the program `headcount`, or your server that embeds a node.
+# Three nodes that find each other by the name of a service. The image is yours: the program `headcount`, or your server
+# that embeds a node.
 #
-#   kubectl create secret generic headcount --from-literal=keys="$(headcount keygen)" --from-literal=http-token="$(headcount keygen)"
-#   kubectl apply -f kubernetes.yaml
+#   kubectl create secret generic headcount --from-literal=keys="$(headcount keygen)"
+#   --from-literal=http-token="$(headcount keygen)" kubectl apply -f kubernetes.yaml
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,7 +1,7 @@
 //! How do I build a game on several servers at once?
 //!
-//! Players join a room on any server, see each other, chat, and race for a star. When a server dies its players go on at another. Without
-//! arguments this starts three servers and says what to try; `--port` starts one.
+//! Players join a room on any server, see each other, chat, and race for a star. When a server dies its players go on
+//! at another. Without arguments this starts three servers and says what to try; `--port` starts one.
 //!
 //! - `main`: one server: its node, its page, and how it ends
 //! - `room`: a player in a room
@@ -55,7 +55,8 @@ struct Arguments {
 #[tokio::main]
 async fn main() -> ExitCode {
     let Arguments { port, listen, seeds } = Arguments::parse();
-    let log = tracing_subscriber::fmt().with_env_filter(EnvFilter::from_default_env()); // `RUST_LOG=info` shows what nodes do
+    // `RUST_LOG=info` shows what nodes do.
+    let log = tracing_subscriber::fmt().with_env_filter(EnvFilter::from_default_env());
     log.with_writer(std::io::stderr).init();
     let outcome = match port {
         Some(port) => serve(port, listen, seeds).await,
@@ -82,7 +83,8 @@ async fn serve(port: u16, listen: String, seeds: Vec<String>) -> Result<(), Trou
     let node = node.join_timeout(Duration::from_secs(1)).start().await?;
     node.ready().await?;
     let presence = node.presence();
-    let open = presence.track("servers", &name, &address).await?; // tells every page where to go when its server is gone
+    // Tells every page where to go when its server is gone.
+    let open = presence.track("servers", &name, &address).await?;
 
     let page = Html(include_str!("page.html"));
     let routes = Router::new().route("/", get(page)).route("/play", any(play)).with_state(presence);

@@ -1,7 +1,8 @@
 //! A player in a room: what the page asks for, and what it is told.
 //!
-//! Each player has a task, which tells the page one thing after the other. A page that does not read holds up only its own task: its news waits
-//! in queues of limited length that no other player shares. A call to a key's home can take seconds, so it gets a task beside.
+//! Each player has a task, which tells the page one thing after the other. A page that does not read holds up only its
+//! own task: its news waits in queues of limited length that no other player shares. A call to a key's home can take
+//! seconds, so it gets a task beside.
 
 use std::time::Duration;
 
@@ -53,7 +54,8 @@ pub(crate) async fn play(presence: ClusterPresence, player: Player, mut page: We
 async fn stay(presence: &ClusterPresence, player: Player, page: &mut WebSocket) -> Result<(), Trouble> {
     let Player { name, room } = player;
     let topic = format!("room:{room}");
-    let session = presence.track(&topic, &name, "").await?; // the player is present until this is dropped or the server dies
+    // The player is present until this is dropped or the server dies.
+    let session = presence.track(&topic, &name, "").await?;
     let me = session.reference().to_string();
     let mut players = presence.watch_presences(&topic).await?;
     let mut servers = presence.watch_presences("servers").await?;

@@ -1,7 +1,8 @@
 //! The game: one star shines in each room, and the first player to take it gets a point.
 //!
-//! The star is a number, from which each page knows where it shines. A player takes it by putting the next number in its place, which happens at
-//! the key's home: one server decides for all, so that a star never gives two points. Points add up on any server.
+//! The star is a number, from which each page knows where it shines. A player takes it by putting the next number in
+//! its place, which happens at the key's home: one server decides for all, so that a star never gives two points.
+//! Points add up on any server.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! Holds the manual to the tree: each link leads to a file and a heading, each page is listed in the README, and the log lines that
-//! `docs/operations.md` explains exist in the code.
+//! Holds the manual to the tree: each link leads to a file and a heading, each page is listed in the README, and the
+//! log lines that `docs/operations.md` explains exist in the code.
 
 #![allow(clippy::unwrap_used)] // all of this is a test
 

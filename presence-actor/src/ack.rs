@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::error::Error;
 
-/// The nodes that must have applied a write before its call returns. When they do not confirm in time the call fails with
-/// [`Error::NotConfirmed`]. The write is not taken back: this node keeps it and goes on sending it.
+/// The nodes that must have applied a write before its call returns. When they do not confirm in time the call fails
+/// with [`Error::NotConfirmed`]. The write is not taken back: this node keeps it and goes on sending it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub enum Ack {
     /// Only this node. The call never waits.

@@ -1,9 +1,9 @@
 //! The presence actor: moves bytes and time between the core and the world.
 //!
-//! It decides nothing. Cluster events and frames go into the core in the order in which they come; whenever the core may have something
-//! to say and a link has room, frames go out. Work that would hold readers up is done in slices, with the mailbox's other
-//! messages in between. Nothing here is `Send`: it runs where the cluster runs, on one thread, with or without an actix
-//! system, and so inside a simulation too.
+//! It decides nothing. Cluster events and frames go into the core in the order in which they come; whenever the core
+//! may have something to say and a link has room, frames go out. Work that would hold readers up is done in slices,
+//! with the mailbox's other messages in between. Nothing here is `Send`: it runs where the cluster runs, on one thread,
+//! with or without an actix system, and so inside a simulation too.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -70,8 +70,8 @@ impl fmt::Debug for PresenceActor {
 }
 
 impl PresenceActor {
-    /// An actor for `shared`, fed by a cluster's events; `tell` hears what its owner should know, and `direct` what arrives on direct
-    /// topics, at once and in order: it must be quick, because the node waits for it.
+    /// An actor for `shared`, fed by a cluster's events; `tell` hears what its owner should know, and `direct` what
+    /// arrives on direct topics, at once and in order: it must be quick, because the node waits for it.
     pub fn new(
         shared: Arc<Shared>,
         cluster: mpsc::Receiver<ClusterEvent>,
@@ -159,8 +159,8 @@ impl PresenceActor {
         }
     }
 
-    /// One gossip round after the other, each an interval after the last: after a standstill those that were missed are not made up for at once, because
-    /// rounds count how long others had to answer.
+    /// One gossip round after the other, each an interval after the last: after a standstill those that were missed are
+    /// not made up for at once, because rounds count how long others had to answer.
     fn gossip_later(&mut self, context: &mut Context<Self>) {
         let gossip_interval = self.shared.read(|state, _| state.limits().gossip_interval);
         context.run_later(gossip_interval, |actor, context| {

@@ -1,7 +1,7 @@
 //! One value or several, wherever Redis takes several.
 //!
-//! An integer has no bytes that could be lent, only digits that have to be written somewhere. So commands read an argument by
-//! [`Arg::arg_bytes`], which brings the digits along.
+//! An integer has no bytes that could be lent, only digits that have to be written somewhere. So commands read an
+//! argument by [`Arg::arg_bytes`], which brings the digits along.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -31,8 +31,8 @@ use parking_lot::Mutex;
     note = "anything else becomes a value by its text: `x.to_string()`"
 )]
 pub trait Arg: Send {
-    /// Its bytes. Code that takes any `Arg` should ask for [`arg_bytes`](Self::arg_bytes) instead: the digits of an integer that is
-    /// asked for this stay in memory until the process ends, once for each number.
+    /// Its bytes. Code that takes any `Arg` should ask for [`arg_bytes`](Self::arg_bytes) instead: the digits of an
+    /// integer that is asked for this stay in memory until the process ends, once for each number.
     fn bytes(&self) -> &[u8];
 
     /// Its bytes, with the digits when it is an integer.

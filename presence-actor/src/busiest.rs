@@ -1,7 +1,8 @@
 //! Which names come up most: keys that are written, topics that are published to.
 //!
-//! Of many names in a round only some are looked at, ever fewer of them, and each stands for those that were let pass. So a node that writes millions of rows a
-//! second pays a subtraction for each. The numbers of earlier rounds fade, and what is left says how often a name comes up now.
+//! Of many names in a round only some are looked at, ever fewer of them, and each stands for those that were let pass.
+//! So a node that writes millions of rows a second pays a subtraction for each. The numbers of earlier rounds fade, and
+//! what is left says how often a name comes up now.
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use crate::blob::Blob;
 
-/// Names that are counted at a time. Beyond it a new one takes the place and the count of the rarest, so that no frequent name is missed.
+/// Names that are counted at a time. Beyond it a new one takes the place and the count of the rarest, so that no
+/// frequent name is missed.
 const COUNTED: usize = 64;
 
 /// Names that are looked at before only half as many of the next ones are.

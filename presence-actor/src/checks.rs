@@ -1,7 +1,7 @@
 //! What is checked of a command before any backend sees it.
 //!
-//! Sizes, counts and lives in seconds: what does not depend on what is stored. The state calls these, and so does every other backend of
-//! [`Presence`](crate::Presence), so that all backends refuse a call in the same words.
+//! Sizes, counts and lives in seconds: what does not depend on what is stored. The state calls these, and so does every
+//! other backend of [`Presence`](crate::Presence), so that all backends refuse a call in the same words.
 
 use headcount_cluster::WallMs;
 

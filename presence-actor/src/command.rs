@@ -1,7 +1,8 @@
 //! Commands as words: what a console line or a protocol request means, and its execution on any backend.
 //!
-//! Parsing knows Redis's names, arities and integer formats. Execution only calls [`Presence`], so that the console and a protocol give the
-//! same replies, on every backend. Subscriptions are not here, because each interface delivers messages in its own way.
+//! Parsing knows Redis's names, arities and integer formats. Execution only calls [`Presence`], so that the console and
+//! a protocol give the same replies, on every backend. Subscriptions are not here, because each interface delivers
+//! messages in its own way.
 
 use std::time::Duration;
 

@@ -126,7 +126,8 @@ pub enum Error {
     /// The key's home cannot carry the command out now. The command had no effect.
     #[error("TRYAGAIN {0}")]
     TryAgain(TryAgain),
-    /// The key's home did not answer in time, or this node left first. The command may have been carried out, or may still be.
+    /// The key's home did not answer in time, or this node left first. The command may have been carried out, or may
+    /// still be.
     #[error(
         "ERR the key's home did not answer in time, or this node left first; the command may have been carried out, or may still be"
     )]
@@ -144,8 +145,8 @@ pub enum Error {
         "ERR this command writes at the key's home, so its rows cannot belong to a node or a session; use a handle of shared rows"
     )]
     HomedOwned,
-    /// The backend of this presence, for example a Redis, failed or cannot carry the command out. When the command may have been carried
-    /// out all the same, the message says so.
+    /// The backend of this presence, for example a Redis, failed or cannot carry the command out. When the command may
+    /// have been carried out all the same, the message says so.
     #[error("ERR {backend}: {message}")]
     Backend {
         /// The backend's name.
@@ -170,7 +171,8 @@ pub enum TryAgain {
         /// Nodes that are Up or Down, and those that were given up for their silence within the last day.
         known: usize,
     },
-    /// This node did not reach the home, or the home could not serve in time: nodes join or leave, or do not agree on the members.
+    /// This node did not reach the home, or the home could not serve in time: nodes join or leave, or do not agree on
+    /// the members.
     #[error("the key's home could not serve in time; nodes are joining or leaving, or some cannot reach each other")]
     NoAnswer,
     /// Too few peers confirmed a pop in time, and the element was put back.

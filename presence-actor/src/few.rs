@@ -4,7 +4,8 @@
 
 use std::ops::{Deref, DerefMut};
 
-/// Things in the order in which they were put, and a note about several. As large as one of them, where that leaves some pattern of bits unused.
+/// Things in the order in which they were put, and a note about several. As large as one of them, where that leaves
+/// some pattern of bits unused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Few<T, N = ()> {
     One(T),

@@ -2,8 +2,8 @@
 //!
 //! One lock around one core. A command takes it, runs to its end (some hundred nanoseconds) and lets go; a mailbox
 //! round trip from another thread would cost thirty microseconds. Readers share it. The actor
-//! takes the same lock for what peers send, a slice at a time. After a write that peers must hear of, the actor is woken, but
-//! only when it sleeps.
+//! takes the same lock for what peers send, a slice at a time. After a write that peers must hear of, the actor is
+//! woken, but only when it sleeps.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -102,8 +102,9 @@ impl Shared {
         self.write_and(write, |state| RwLockWriteGuard::unlock_fair(state))
     }
 
-    /// Takes the lock. A write ends sooner than a thread falls asleep and wakes again, so a writer first looks a few times. In the pauses the thread that has
-    /// the lock writes on, with data that its processor holds already: two threads write up to twice as much as without them.
+    /// Takes the lock. A write ends sooner than a thread falls asleep and wakes again, so a writer first looks a few
+    /// times. In the pauses the thread that has the lock writes on, with data that its processor holds already: two
+    /// threads write up to twice as much as without them.
     fn lock(&self) -> RwLockWriteGuard<'_, State> {
         for _ in 0..LOOKS {
             if let Some(state) = self.state.try_write() {
@@ -154,7 +155,8 @@ impl Shared {
         }
     }
 
-    /// Whether the actor was woken and has not looked since, for an actor that checks without waiting. Wakes from now on are new ones.
+    /// Whether the actor was woken and has not looked since, for an actor that checks without waiting. Wakes from now
+    /// on are new ones.
     pub fn take_wake(&self) -> bool {
         self.awake.swap(false, Ordering::AcqRel)
     }
@@ -226,7 +228,8 @@ impl Drop for OpenCall<'_> {
     }
 }
 
-/// A blocked pop that its caller waits for. Dropped, it leaves the lines, and an element that lies ready for it goes back.
+/// A blocked pop that its caller waits for. Dropped, it leaves the lines, and an element that lies ready for it goes
+/// back.
 struct OpenWait<'a> {
     shared: &'a Shared,
     number: u64,
@@ -246,7 +249,8 @@ impl Drop for OpenWait<'_> {
     }
 }
 
-/// An element that was popped, while its caller waits for peers to confirm that. Dropped, the element goes back to its list.
+/// An element that was popped, while its caller waits for peers to confirm that. Dropped, the element goes back to its
+/// list.
 struct UnconfirmedPop<'a> {
     shared: &'a Shared,
     element: Option<(End, Blob, Blob)>,
@@ -282,7 +286,8 @@ impl Drop for Scope {
     }
 }
 
-/// A handle to a node's data and topics. Its methods are those of [`Presence`], [`Watching`](crate::Watching) and [`Tracking`](crate::Tracking).
+/// A handle to a node's data and topics. Its methods are those of [`Presence`], [`Watching`](crate::Watching) and
+/// [`Tracking`](crate::Tracking).
 ///
 /// Clones are cheap, and any thread may use them. A node's first handle comes from its `presence()`.
 #[derive(Clone)]

@@ -6,11 +6,12 @@ use std::str::FromStr;
 /// The nodes that must agree before a key's home carries a command out.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum HomeRequires {
-    /// All nodes that can talk to each other. In a partition every side serves, so an answer is unique on its side only.
+    /// All nodes that can talk to each other. In a partition every side serves, so an answer is unique on its side
+    /// only.
     #[default]
     Any,
-    /// More than half of the nodes that are Up or Down, or of [`Limits::voters`](crate::limits::Limits::voters) where there are any. More than half must also
-    /// have a write before the home answers.
+    /// More than half of the nodes that are Up or Down, or of [`Limits::voters`](crate::limits::Limits::voters) where
+    /// there are any. More than half must also have a write before the home answers.
     Majority,
 }
 

@@ -1,23 +1,27 @@
 //! The data of a node, its topics, and the actor that exchanges both with peers.
 //!
-//! The core is a plain value, [`State`](core::State): commands and frames in, frames and events out, no IO, no clock, no task. Around it are thin shells:
-//! [`ClusterPresence`], through which any thread reads and writes without a round trip, and the
-//! [`PresenceActor`](actor::PresenceActor), which alone moves what peers send and get.
+//! The core is a plain value, [`State`](core::State): commands and frames in, frames and events out, no IO, no clock,
+//! no task. Around it are thin shells: [`ClusterPresence`], through which any thread reads and writes without a round
+//! trip, and the [`PresenceActor`](actor::PresenceActor), which alone moves what peers send and get.
 //!
 //! # Layout
 //! A part uses only parts that stand before it here.
-//! - [`values`], [`reply`], [`error`], [`integer`], [`args`]: what users pass and get; `ack`: how many nodes must have a write before its call returns
-//! - `home_requires`, [`limits`], `portions`: settings and caps; [`stats`]: counts; `life`: the time that a node has lived
+//! - [`values`], [`reply`], [`error`], [`integer`], [`args`]: what users pass and get; `ack`: how many nodes must have
+//!   a write before its call returns
+//! - `home_requires`, [`limits`], `portions`: settings and caps; [`stats`]: counts; `life`: the time that a node has
+//!   lived
 //! - `raw`, `blob`, `few`, `rows`: bytes and tables that take little room
 //! - `busiest`: which names come up most
 //! - `dot`, `element`, `answers/`, `op`: what a write is, and the answer that it may carry
-//! - [`pubsub`]: topics, patterns, interest, subscriptions; [`checks`]: what is checked of a command before any data is looked at
+//! - [`pubsub`]: topics, patterns, interest, subscriptions; [`checks`]: what is checked of a command before any data is
+//!   looked at
 //! - `wire`: frames; `parcels`: large messages for a peer; `outbox`: what waits for its turn on a peer's link
 //! - `store/`: keys and rows, what readers see of them, and what watchers hear
 //! - `origin/`: streams of operations, their logs, and those that wait
 //! - `presences/`: how sessions that are present stand in rows
-//! - [`core`]: where these meet. `core/commands/`: what a command checks, answers and writes; `core/homed/`: commands whose answer is unique in the
-//!   cluster; `core/peer/`: push, repair, snapshots, readiness; `core/notices.rs`: what an operator is told
+//! - [`core`]: where these meet. `core/commands/`: what a command checks, answers and writes; `core/homed/`: commands
+//!   whose answer is unique in the cluster; `core/peer/`: push, repair, snapshots, readiness; `core/notices.rs`: what
+//!   an operator is told
 //! - [`api`]: the trait [`Presence`]; [`command`]: commands as words
 //! - `told`: the lines of the log
 //! - [`handle`], [`local`], [`actor`], [`watch`], [`track`]: the shells

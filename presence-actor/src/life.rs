@@ -1,9 +1,10 @@
 //! How long a node has lived: the clock for waits of hours or days, before a node is given up or forgotten.
 //!
-//! Wall time can be set, by an hour or by years, once or by two programs in turn. So this age is counted from gossip round to gossip round, by the wall
-//! clock, and one round counts for [`LONGEST_ROUND`] gossip intervals at most. Whatever the clock does, a wait takes at least half as many rounds as
-//! it should. A pause of the process counts as one round, as it does for the membership. Where rounds are late the age grows too slowly, which
-//! destroys nothing. Invariant: the age never goes back.
+//! Wall time can be set, by an hour or by years, once or by two programs in turn. So this age is counted from gossip
+//! round to gossip round, by the wall clock, and one round counts for [`LONGEST_ROUND`] gossip intervals at most.
+//! Whatever the clock does, a wait takes at least half as many rounds as it should. A pause of the process counts as
+//! one round, as it does for the membership. Where rounds are late the age grows too slowly, which destroys nothing.
+//! Invariant: the age never goes back.
 
 use std::time::Duration;
 
@@ -87,7 +88,8 @@ mod tests {
         assert_eq!(born.since(life.age()), Duration::ZERO);
     }
 
-    /// A round counts for as long as it took. Otherwise, where rounds take long, a remembered day would last longer than a day.
+    /// A round counts for as long as it took. Otherwise, where rounds take long, a remembered day would last longer
+    /// than a day.
     #[test]
     fn age_keeps_up_with_rounds_however_long_they_are_meant_to_take() {
         for interval_ms in [50, 200, 5_000] {

@@ -1,7 +1,7 @@
 //! Every limit of the presence layer, by name.
 //!
-//! Limits on which both sides of a link must agree are constants. The others are settings, with defaults that suit a game server. Zero never means
-//! "unlimited": it means "none allowed".
+//! Limits on which both sides of a link must agree are constants. The others are settings, with defaults that suit a
+//! game server. Zero never means "unlimited": it means "none allowed".
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -42,7 +42,8 @@ pub const SNAPSHOT_CHUNK_ROWS: usize = 512;
 /// Rows that background work (applying, merging, dropping, sweeping) handles before it lets others have the state.
 pub const SLICE_ROWS: usize = 256;
 
-/// Bytes of names that are kept while rows are swept, of what operations add meanwhile. Beyond it the sweep begins anew instead.
+/// Bytes of names that are kept while rows are swept, of what operations add meanwhile. Beyond it the sweep begins anew
+/// instead.
 pub const MAX_SWEPT_AGAIN_BYTES: usize = 1024 * 1024;
 
 /// The highest number of an operation, and of a call, that is believed. An origin that writes a billion operations a
@@ -81,11 +82,12 @@ pub const MAX_SPENT_COUNTS: usize = 100_000;
 /// Bytes of field names in observed contributions after which a removal is split, for the same reason.
 pub const MAX_SEEN_BYTES: usize = 1024 * 1024;
 
-/// Gossip rounds without a chunk after which a snapshot is not waited for any longer, and for which a stream may wait for
-/// something that nobody seems to have before its author is asked for a snapshot.
+/// Gossip rounds without a chunk after which a snapshot is not waited for any longer, and for which a stream may wait
+/// for something that nobody seems to have before its author is asked for a snapshot.
 pub const PATIENCE_ROUNDS: u64 = 25;
 
-/// Gossip rounds without any peer after which a node whose seeds had answered is alone. Ten seconds at the default interval.
+/// Gossip rounds without any peer after which a node whose seeds had answered is alone. Ten seconds at the default
+/// interval.
 pub const LONELY_ROUNDS: u64 = 50;
 
 /// Forgotten origins that are remembered by their numbers though no peer speaks of them. Every snapshot lists them.
@@ -98,8 +100,8 @@ pub const MAX_QUEUED_FRAMES: usize = 100_000;
 /// fetched again by anti-entropy.
 pub const MAX_INBOX_BYTES: usize = 4 * 1024 * 1024;
 
-/// Members of a set up to which the list that readers were last given is kept for the next: it takes about as much memory
-/// again as the set.
+/// Members of a set up to which the list that readers were last given is kept for the next: it takes about as much
+/// memory again as the set.
 pub const MAX_KEPT_LIST: usize = 4096;
 
 /// Voters in a configuration. Each has to answer before a home does, and five outlast two deaths.
@@ -135,10 +137,12 @@ pub struct Limits {
     /// [`PART_BYTES`] wait in a queue of their own with the same cap, and an empty queue takes a message of any
     /// length. Default 64 MiB.
     pub peer_queue_bytes: usize,
-    /// Bytes of operations that are kept for peers that missed them; a peer that missed more loads a snapshot. Default 64 MiB.
+    /// Bytes of operations that are kept for peers that missed them; a peer that missed more loads a snapshot. Default
+    /// 64 MiB.
     pub oplog_bytes: usize,
-    /// Bytes of keys and rows, as the node accounts for them. Beyond it writes that may add data fail with `OOM`, and all else goes on. The node still
-    /// applies the writes of its peers, so set the same limit on all nodes. Default 4 GiB.
+    /// Bytes of keys and rows, as the node accounts for them. Beyond it writes that may add data fail with `OOM`, and
+    /// all else goes on. The node still applies the writes of its peers, so set the same limit on all nodes. Default 4
+    /// GiB.
     pub max_memory_bytes: usize,
     /// Bytes of a snapshot that are held while it is being received. Default 4 GiB.
     pub snapshot_bytes: usize,
@@ -152,14 +156,15 @@ pub struct Limits {
     pub max_blocked_pops: usize,
     /// Requests of this node to others that may be open at a time. Default 100,000.
     pub max_open_requests: usize,
-    /// Requests of one name that this node handles at a time; beyond it the asking node hears that it is busy. Default 10,000.
+    /// Requests of one name that this node handles at a time; beyond it the asking node hears that it is busy. Default
+    /// 10,000.
     pub max_handled_requests: usize,
     /// How long a call waits for its key's home. Default 10 s, so that it outlives the detection of a death.
     pub home_wait: Duration,
     /// The nodes that must agree before a key's home serves; the same on all nodes. Default `Any`.
     pub home_requires: HomeRequires,
-    /// The nodes of which more than half must agree where `home_requires` is [`HomeRequires::Majority`], at most [`MAX_VOTERS`]. Default: none, so that all
-    /// nodes count that are known.
+    /// The nodes of which more than half must agree where `home_requires` is [`HomeRequires::Majority`], at most
+    /// [`MAX_VOTERS`]. Default: none, so that all nodes count that are known.
     pub voters: BTreeSet<NodeId>,
     /// How long rows of an owner that no membership knows stay hidden before they are dropped. Default 10 min.
     pub grace: Duration,

@@ -1,7 +1,7 @@
 //! Presence without a cluster: the same core with zero peers.
 //!
-//! For tests, for a single server, and for code that should not know the difference. It needs no runtime and no task: reads hide expired
-//! keys, and writes remove them.
+//! For tests, for a single server, and for code that should not know the difference. It needs no runtime and no task:
+//! reads hide expired keys, and writes remove them.
 
 use std::sync::Arc;
 

@@ -1,8 +1,9 @@
 //! An operation: what an origin's stream consists of.
 //!
-//! An operation says what it did, and what it had *observed* of the rows that it removes. A node that applies it removes exactly these rows and adds
-//! exactly the rows that it names, so the outcome does not depend on when it arrives. Which of several remaining rows a reader sees is decided at
-//! reading ([`crate::store`]). An author has always observed its own earlier rows, and never lists them.
+//! An operation says what it did, and what it had *observed* of the rows that it removes. A node that applies it
+//! removes exactly these rows and adds exactly the rows that it names, so the outcome does not depend on when it
+//! arrives. Which of several remaining rows a reader sees is decided at reading ([`crate::store`]). An author has
+//! always observed its own earlier rows, and never lists them.
 //!
 //! Variants are numbered on the wire in the order in which they stand here: append, never reorder, never reuse.
 

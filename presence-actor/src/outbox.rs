@@ -163,7 +163,8 @@ impl Outbox {
         self.items.push_back(Item::Interest { kind, name: name.into(), count, version });
     }
 
-    /// Tells the peer all names that have subscribers here, which make a version together. What it was told before is void.
+    /// Tells the peer all names that have subscribers here, which make a version together. What it was told before is
+    /// void.
     pub(crate) fn tell_all_interest<'a>(&mut self, names: impl Iterator<Item = (Kind, &'a Blob, u32)>, version: u64) {
         self.items.push_back(Item::InterestReset { version: 0 });
         let interest = names.map(|(kind, name, count)| Item::Interest { kind, name: name.clone(), count, version: 0 });
@@ -215,7 +216,8 @@ impl Outbox {
         })
     }
 
-    /// The next frame, of about this size where it is made of several things. Of messages only those go that were published before this node's operation `before`.
+    /// The next frame, of about this size where it is made of several things. Of messages only those go that were
+    /// published before this node's operation `before`.
     pub(crate) fn take(&mut self, before: u64, frame_bytes: usize) -> Option<Vec<u8>> {
         while self.make_parcel(before) {}
         let frame = match self.items.front()? {

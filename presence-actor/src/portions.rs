@@ -1,7 +1,8 @@
 //! How much is done at once: what one frame carries, and what one hold of the lock works off.
 //!
-//! The caps that a node runs with are those of [`crate::limits`]. They stand in a value of their own so that tests can take small ones:
-//! what goes wrong between two slices or two frames shows in a handful of rows then, and not in thousands.
+//! The caps that a node runs with are those of [`crate::limits`]. They stand in a value of their own so that tests can
+//! take small ones: what goes wrong between two slices or two frames shows in a handful of rows then, and not in
+//! thousands.
 
 use crate::limits::{FRAME_TARGET_BYTES, MAX_SWEPT_AGAIN_BYTES, PART_BYTES, SLICE_ROWS, SNAPSHOT_CHUNK_ROWS};
 

@@ -1,16 +1,18 @@
 //! Rows by name, in a table that never grows all at once.
 //!
-//! An ordinary hash table moves everything when it is full: tens of milliseconds at a million rows, in which nobody reads. Here a directory
-//! leads from the top bits of a name's hash to segments of at most [`SEGMENT_ROWS`]; a full segment is split in two by one more bit, so an
-//! insertion moves one segment, and now and then the directory: four bytes for some rows. A small table is one segment. Two halves of
-//! which little is left become one again, so that a walk over few rows never passes many segments in which there is nothing.
+//! An ordinary hash table moves everything when it is full: tens of milliseconds at a million rows, in which nobody
+//! reads. Here a directory leads from the top bits of a name's hash to segments of at most [`SEGMENT_ROWS`]; a full
+//! segment is split in two by one more bit, so an insertion moves one segment, and now and then the directory: four
+//! bytes for some rows. A small table is one segment. Two halves of which little is left become one again, so that a
+//! walk over few rows never passes many segments in which there is nothing.
 //!
-//! The hash is keyed with a seed of the node, which nobody outside knows, so that names cannot be chosen to fall into one segment;
-//! and it is the same for one seed, so that a simulation sees the same order again. A walk in the order of hashes ([`Rows::after`])
-//! names the last row that it saw and meets all that stay, whatever is added, removed or split meanwhile.
+//! The hash is keyed with a seed of the node, which nobody outside knows, so that names cannot be chosen to fall into
+//! one segment; and it is the same for one seed, so that a simulation sees the same order again. A walk in the order of
+//! hashes ([`Rows::after`]) names the last row that it saw and meets all that stay, whatever is added, removed or split
+//! meanwhile.
 //!
-//! A command looks up what it is about to change and then changes it. So the place where a row to change was last found is
-//! looked at first. It is a hint: whether the row stands there its name decides.
+//! A command looks up what it is about to change and then changes it. So the place where a row to change was last found
+//! is looked at first. It is a hint: whether the row stands there its name decides.
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -76,8 +78,8 @@ struct Segment<V> {
     bits: u32,
     /// and these bits, with zeros behind them.
     shared: u32,
-    /// The low bits of each row's hash: a search reads them and hardly any other row than the right one. They stand here and not
-    /// on the heap, because what a search in a large table waits for is memory.
+    /// The low bits of each row's hash: a search reads them and hardly any other row than the right one. They stand
+    /// here and not on the heap, because what a search in a large table waits for is memory.
     marks: [u8; SEGMENT_ROWS],
     rows: Vec<(Blob, V)>,
 }
@@ -344,7 +346,8 @@ impl<V> Directory<V> {
         slot & !(self.covered_by(bits) - 1)
     }
 
-    /// Splits the segment of a hash while it is full. Hashes that do not spread stay together instead of taking slots without end.
+    /// Splits the segment of a hash while it is full. Hashes that do not spread stay together instead of taking slots
+    /// without end.
     fn make_room(&mut self, hash: u64, seed: u64) {
         while self.segment(hash).rows.len() >= SEGMENT_ROWS {
             if self.segment(hash).bits == self.bits {
@@ -681,7 +684,8 @@ mod tests {
         assert!(matches!(rows.table, Table::Single(_)));
     }
 
-    /// Empty segments must go with their rows: a walk over what is left of a large table would pass all of them at once.
+    /// Empty segments must go with their rows: a walk over what is left of a large table would pass all of them at
+    /// once.
     #[test]
     fn segments_are_given_back_when_rows_go() {
         let by_one =

@@ -1,6 +1,7 @@
 //! Numbers about a node, for its operators.
 
-/// Counters and gauges of a node's data and topics. A counter starts at zero with the node and only grows; a gauge is the value now.
+/// Counters and gauges of a node's data and topics. A counter starts at zero with the node and only grows; a gauge is
+/// the value now.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
 pub struct Stats {

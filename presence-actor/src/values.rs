@@ -1,8 +1,8 @@
 //! A list of values that is handed out without being copied.
 //!
-//! A program that reads a set of a thousand members a million times a second should not pay for a thousand copies each time. So while a set
-//! does not change, all reads get one immutable list, of which a clone costs a reference count. Later changes of the set do not show in
-//! a list that was handed out.
+//! A program that reads a set of a thousand members a million times a second should not pay for a thousand copies each
+//! time. So while a set does not change, all reads get one immutable list, of which a clone costs a reference count.
+//! Later changes of the set do not show in a list that was handed out.
 
 use std::fmt;
 use std::ops::Deref;
@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-/// An immutable list of values that is cheap to clone. Reads as a slice of [`Bytes`]. The values may share one piece of memory, so copy a single value
-/// of a long list before keeping it for long.
+/// An immutable list of values that is cheap to clone. Reads as a slice of [`Bytes`]. The values may share one piece of
+/// memory, so copy a single value of a long list before keeping it for long.
 ///
 /// ```
 /// use headcount_presence::Values;

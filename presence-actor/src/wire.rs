@@ -50,8 +50,8 @@ pub(crate) enum Frame {
     Hello {
         known: Known,
         ready: bool,
-        /// Origins that are Gone for good: their owned rows must not come back. And for how many milliseconds each may still come back, under
-        /// another, that was given up for its silence.
+        /// Origins that are Gone for good: their owned rows must not come back. And for how many milliseconds each may
+        /// still come back, under another, that was given up for its silence.
         gone: Vec<(Origin, u64)>,
         /// Peers that are Up: who joins should meet them before it says that it is ready.
         up: Vec<(Origin, NodeId)>,
@@ -72,9 +72,11 @@ pub(crate) enum Frame {
     Interest { version: u64, reset: bool, count: u64 },
     /// The sender has taken note of the peer's interest up to this version.
     InterestNoted { version: u64 },
-    /// Messages; [`Message`](crate::pubsub::message::Message)s follow. `after` is the last of the sender's own operations before any of them.
+    /// Messages; [`Message`](crate::pubsub::message::Message)s follow. `after` is the last of the sender's own
+    /// operations before any of them.
     Messages { after: u64, count: u64 },
-    /// Origins that are Gone for good, and for how many milliseconds each may still come back, under another, that was given up for its silence.
+    /// Origins that are Gone for good, and for how many milliseconds each may still come back, under another, that was
+    /// given up for its silence.
     Gone { gone: Vec<(Origin, u64)>, reason: GoneReason },
     /// Asks for a snapshot under a number of the sender's choice.
     SnapshotRequest { id: u64 },
@@ -82,8 +84,8 @@ pub(crate) enum Frame {
     SnapshotRefused { id: u64 },
     /// A part of a snapshot; [`Part`]s follow. What it covers is in the last one and was noted before the first.
     Snapshot { id: u64, parts: u64, last: Option<Known> },
-    /// Asks a key's home to carry a command out once it has applied the caller's operations up to `after`; `confirm`: and to
-    /// say when more than half of the nodes have it.
+    /// Asks a key's home to carry a command out once it has applied the caller's operations up to `after`; `confirm`:
+    /// and to say when more than half of the nodes have it.
     Ask { number: u64, command: HomedCommand, after: u64, confirm: bool },
     /// The answer to a command that wrote nothing; the others' answers travel in what they wrote.
     Answer { number: u64, outcome: Result<Answer, Refusal> },
@@ -97,9 +99,11 @@ pub(crate) enum Frame {
     Offer { number: u64, key: Option<Blob> },
     /// The sender waits no more.
     EndWait { number: u64 },
-    /// Asks whether the receiver holds the view with this number, and no other for a while. As a home of it the sender writes under stamps up to this.
+    /// Asks whether the receiver holds the view with this number, and no other for a while. As a home of it the sender
+    /// writes under stamps up to this.
     Agree { number: u64, view: u64, until: Hlc },
-    /// It does, and this is what it knows; or it does not. Homes of other views may have written under stamps up to this.
+    /// It does, and this is what it knows; or it does not. Homes of other views may have written under stamps up to
+    /// this.
     Agreed { number: u64, vector: Option<WireVector>, used: Hlc },
     /// What the command wrote was not known to more than half of the nodes when the home's agreement lapsed.
     Lapsed { number: u64 },
@@ -107,8 +111,8 @@ pub(crate) enum Frame {
     AskTaken { element: ElementKey, by: Dot },
     /// All pops of an element that the sender knows of, and what became of them, its own for sure.
     Taken { element: ElementKey, takes: Vec<Take> },
-    /// Which voters the sender's configuration names, as a number, and whether it is one of them that votes. This and what follows goes only to nodes that
-    /// speak [`LINK_PROTOCOL_WITH_VOTES`].
+    /// Which voters the sender's configuration names, as a number, and whether it is one of them that votes. This and
+    /// what follows goes only to nodes that speak [`LINK_PROTOCOL_WITH_VOTES`].
     Vote { voters: u64, votes: bool },
     /// An operator has written this node off.
     Forget { node: NodeId },

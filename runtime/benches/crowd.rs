@@ -1,7 +1,7 @@
 //! What single calls cost alone and beside ten thousand others: patterns, tracked sessions, sessions that count.
 //!
-//! `cargo bench -p headcount --bench crowd` prints one table. Each figure is the median of several rounds. Nothing here is a test; nothing fails
-//! because a machine is slow.
+//! `cargo bench -p headcount --bench crowd` prints one table. Each figure is the median of several rounds. Nothing here
+//! is a test; nothing fails because a machine is slow.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 

@@ -1,7 +1,7 @@
 //! What a request and its reply cost between two nodes on loopback, beside a bare TCP echo in the same run.
 //!
-//! `cargo bench -p headcount --bench requests` prints one table. Machines are noisy, so the lines to compare stand in one run, and each is the
-//! median of several rounds. Nothing here is a test; nothing fails because a machine is slow.
+//! `cargo bench -p headcount --bench requests` prints one table. Machines are noisy, so the lines to compare stand in
+//! one run, and each is the median of several rounds. Nothing here is a test; nothing fails because a machine is slow.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 

@@ -1,7 +1,8 @@
 //! What rooms cost on three nodes on loopback, and the same three nodes over a Redis, in one run.
 //!
-//! `cargo bench -p headcount --features redis --bench rooms` prints one table. It needs `redis-server`; without it it says so and measures the
-//! cluster. Each figure is the median of several rounds. Nothing here is a test; nothing fails because a machine is slow.
+//! `cargo bench -p headcount --features redis --bench rooms` prints one table. It needs `redis-server`; without it it
+//! says so and measures the cluster. Each figure is the median of several rounds. Nothing here is a test; nothing fails
+//! because a machine is slow.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 

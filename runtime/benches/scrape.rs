@@ -1,6 +1,8 @@
-//! What it costs to look at a node with a million rows: the time of each answer over HTTP, and how long a writer waits for it at most.
+//! What it costs to look at a node with a million rows: the time of each answer over HTTP, and how long a writer waits
+//! for it at most.
 //!
-//! `cargo bench -p headcount --bench scrape` prints one table. Nothing here is a test; nothing fails because a machine is slow.
+//! `cargo bench -p headcount --bench scrape` prints one table. Nothing here is a test; nothing fails because a machine
+//! is slow.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 

@@ -1,9 +1,9 @@
-//! Presence for a fleet of game servers: which players are online, in which room and on which node. Every node has a copy of the data, so
-//! there is no server for it.
+//! Presence for a fleet of game servers: which players are online, in which room and on which node. Every node has a
+//! copy of the data, so there is no server for it.
 //!
-//! A [`Node`] finds its peers through a seed list. Nodes replicate sets, hashes, counters, strings and lists among themselves, and send the
-//! messages of a topic straight to the nodes that subscribe to it. A program reads and writes through [`Presence`], whose methods are named
-//! after Redis's commands.
+//! A [`Node`] finds its peers through a seed list. Nodes replicate sets, hashes, counters, strings and lists among
+//! themselves, and send the messages of a topic straight to the nodes that subscribe to it. A program reads and writes
+//! through [`Presence`], whose methods are named after Redis's commands.
 //!
 //! ```
 //! use headcount::{Node, Presence};
@@ -26,12 +26,13 @@
 //! # }
 //! ```
 //!
-//! Four things go beyond Redis. Their examples use a [`LocalPresence`] where one node is enough: a presence without a cluster, with the same
-//! methods as the handle of a node.
+//! Four things go beyond Redis. Their examples use a [`LocalPresence`] where one node is enough: a presence without a
+//! cluster, with the same methods as the handle of a node.
 //!
 //! # `owned`: data that leaves with its node
-//! What a node writes through [`owned`](Presence::owned) disappears from all nodes when that node leaves or dies. Through
-//! [`session`](Presence::session) it leaves with a single handle, for example with the connection of one player.
+//! What a node writes through [`owned`](Presence::owned) disappears from all nodes when that node leaves or dies.
+//! Through [`session`](Presence::session) it leaves with a single handle, for example with the connection of one
+//! player.
 //!
 //! ```
 //! use headcount::{ChangeKind, Node, Presence, WatchEvent, Watching};
@@ -56,8 +57,8 @@
 //! ```
 //!
 //! # `track`: who is in a room
-//! [`track`](Tracking::track) keeps a player present as long as the returned guard lives. [`watch_presences`](Tracking::watch_presences)
-//! tells every node who arrives and who is gone.
+//! [`track`](Tracking::track) keeps a player present as long as the returned guard lives.
+//! [`watch_presences`](Tracking::watch_presences) tells every node who arrives and who is gone.
 //!
 //! ```
 //! use headcount::{LocalPresence, Tracking};
@@ -94,8 +95,9 @@
 //! ```
 //!
 //! # `homed`: answers that are given once
-//! Counters merge, so two nodes that count at the same moment may see the same sum. Through [`homed`](Presence::homed) each sum is given once in
-//! the cluster, as are the answers of pops, [`set_nx`](Presence::set_nx) and [`compare_and_set`](Presence::compare_and_set).
+//! Counters merge, so two nodes that count at the same moment may see the same sum. Through [`homed`](Presence::homed)
+//! each sum is given once in the cluster, as are the answers of pops, [`set_nx`](Presence::set_nx) and
+//! [`compare_and_set`](Presence::compare_and_set).
 //!
 //! ```
 //! use headcount::{LocalPresence, Presence};
@@ -116,15 +118,16 @@
 //! - `requests`: [`Requests`], questions from node to node
 //! - `socketio`: `HeadcountAdapter`, for servers of the crate `socketioxide` (feature `socketioxide`)
 //! - `rooms`: [`Rooms`], the sockets of all nodes by rooms, and [`Emitter`], which reaches them from outside
-//! - `clients`: how processes that are no nodes ask a node for something, [`RemoteConsole`] among them; `console`: what an operator asks
+//! - `clients`: how processes that are no nodes ask a node for something, [`RemoteConsole`] among them; `console`: what
+//!   an operator asks
 //! - `backend`: other places to keep the data: `RedisPresence` and `RedisNode` (feature `redis`)
 //! - `http`: what a node tells over HTTP (feature `http`)
 //! - `figures`: its metrics, for scrapers and for the crate `metrics` (feature `metrics`)
 //! - [`config`]: settings from a file, the environment and flags
 //! - `bin/headcount`: the program, with its console and its demo
 //!
-//! The data and the topics live in the crate `headcount-presence`, membership and links in `headcount-cluster`. This crate exports all that their users
-//! need.
+//! The data and the topics live in the crate `headcount-presence`, membership and links in `headcount-cluster`. This
+//! crate exports all that their users need.
 
 #[cfg(feature = "redis")]
 pub mod backend;

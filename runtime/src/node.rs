@@ -1,7 +1,8 @@
 //! A node: membership, state and actor put together, and the handle that a game server holds.
 //!
-//! The node lives on a thread of its own. A [`Node`] only holds channels and the shared state. When its last clone is dropped the node stops at
-//! once, as in a crash; [`Node::leave`] says goodbye first. A simulation runs the same code on its own thread, inside a `LocalSet`.
+//! The node lives on a thread of its own. A [`Node`] only holds channels and the shared state. When its last clone is
+//! dropped the node stops at once, as in a crash; [`Node::leave`] says goodbye first. A simulation runs the same code
+//! on its own thread, inside a `LocalSet`.
 
 mod fleet;
 
@@ -93,13 +94,14 @@ impl Node {
         ClusterPresence::new(&self.shared)
     }
 
-    /// The handle to requests: this node's to others, and what it serves for them. Clones are cheap, and any thread may use them.
+    /// The handle to requests: this node's to others, and what it serves for them. Clones are cheap, and any thread may
+    /// use them.
     pub fn requests(&self) -> Requests {
         Requests::new(&self.exchange)
     }
 
-    /// The rooms of a namespace, such as `"/"`: sockets of all nodes, and packets to them. Needs a tokio runtime, on which the sockets of this
-    /// node get what other nodes send.
+    /// The rooms of a namespace, such as `"/"`: sockets of all nodes, and packets to them. Needs a tokio runtime, on
+    /// which the sockets of this node get what other nodes send.
     ///
     /// # Errors
     /// [`RoomsError::BadName`], [`RoomsError::Serve`].
@@ -108,7 +110,8 @@ impl Node {
         self.namespaces.open(namespace.as_ref(), self.me().node, store, &self.exchange).await
     }
 
-    /// What Socket.IO servers of the crate `socketioxide` need to reach each other's clients: see [`HeadcountAdapter`](crate::HeadcountAdapter).
+    /// What Socket.IO servers of the crate `socketioxide` need to reach each other's clients: see
+    /// [`HeadcountAdapter`](crate::HeadcountAdapter).
     #[cfg(feature = "socketioxide")]
     pub fn socketio(&self) -> crate::SocketIoState {
         crate::SocketIoState::new(&self.exchange)
@@ -139,7 +142,8 @@ impl Node {
         Members { view: Arc::clone(&self.view), events: events.boxed() }
     }
 
-    /// The peers to which this node has a link, by name. A peer that is Up by gossip may have no link yet, or none any more.
+    /// The peers to which this node has a link, by name. A peer that is Up by gossip may have no link yet, or none any
+    /// more.
     pub fn linked(&self) -> Vec<Member> {
         let linked = self.shared.read(|state, _| state.linked_peers());
         let members = self.view.members.lock().clone();
@@ -159,8 +163,9 @@ impl Node {
         }
     }
 
-    /// Leaves the cluster, within ten seconds. From now on the node refuses commands. It sends its peers the writes that they have not confirmed, and
-    /// puts elements back that were popped for unfinished calls. Then it says goodbye, so that its peers drop at once what it owned.
+    /// Leaves the cluster, within ten seconds. From now on the node refuses commands. It sends its peers the writes
+    /// that they have not confirmed, and puts elements back that were popped for unfinished calls. Then it says
+    /// goodbye, so that its peers drop at once what it owned.
     ///
     /// When the future is dropped after its first poll, the node goes on leaving.
     pub async fn leave(self) -> LeaveReport {
@@ -195,7 +200,8 @@ impl Node {
         self.stopped.borrow().is_some()
     }
 
-    /// The runtime of the node's own thread. What runs there hears messages without a change of thread, and holds the node up while it works.
+    /// The runtime of the node's own thread. What runs there hears messages without a change of thread, and holds the
+    /// node up while it works.
     #[doc(hidden)] // for the npm package
     pub fn runtime(&self) -> &tokio::runtime::Handle {
         &self.runtime
@@ -206,7 +212,8 @@ impl Node {
         NodeStats { presence: self.shared.read(|state, _| state.stats()), cluster: self.view.cluster.lock().clone() }
     }
 
-    /// A hash over all replicated data, hidden rows included: two nodes have the same digest exactly when they hold the same data. Reads every row.
+    /// A hash over all replicated data, hidden rows included: two nodes have the same digest exactly when they hold the
+    /// same data. Reads every row.
     pub fn digest(&self) -> u64 {
         self.shared.read(|state, _| state.digest())
     }
@@ -292,14 +299,15 @@ impl NodeBuilder {
         self
     }
 
-    /// The nodes of which more than half must agree where [`home_requires`](Self::home_requires) is `Majority`, whatever other nodes come and go.
+    /// The nodes of which more than half must agree where [`home_requires`](Self::home_requires) is `Majority`,
+    /// whatever other nodes come and go.
     pub fn voters(mut self, voters: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.config.voters = voters.into_iter().map(Into::into).collect();
         self
     }
 
-    /// All settings at once, for those that have no method here. Replaces what was set before; only the name stays when `config` has
-    /// none.
+    /// All settings at once, for those that have no method here. Replaces what was set before; only the name stays when
+    /// `config` has none.
     pub fn config(mut self, config: Config) -> Self {
         let name = config.name.clone().or(self.config.name.take());
         self.config = Config { name, ..config };
@@ -338,7 +346,8 @@ impl NodeBuilder {
         start.await.unwrap_or(Err(NodeError::Stopped(StopReason::Failed)))
     }
 
-    /// For simulations: starts the node on the calling thread, in the present `LocalSet`, with a network and a clock of the caller's.
+    /// For simulations: starts the node on the calling thread, in the present `LocalSet`, with a network and a clock of
+    /// the caller's.
     ///
     /// # Errors
     /// [`NodeError`]. After an error nothing is left running.
@@ -617,8 +626,8 @@ pub struct LeaveReport {
     pub confirmed: Vec<NodeId>,
     /// The members that did not confirm it, sorted. They learn it by gossip, or when the grace time is over.
     pub unconfirmed: Vec<NodeId>,
-    /// How many of this node's last writes no other node had confirmed when the goodbye began. A peer that confirmed the goodbye may have
-    /// them.
+    /// How many of this node's last writes no other node had confirmed when the goodbye began. A peer that confirmed
+    /// the goodbye may have them.
     pub unheard_writes: u64,
 }
 
@@ -642,7 +651,8 @@ impl fmt::Display for LeaveReport {
 
 /// The members of the cluster as they are now, and a stream of their changes. The stream ends with the node.
 ///
-/// A reader that falls more than a thousand events behind misses the oldest; [`current`](Self::current) is always right.
+/// A reader that falls more than a thousand events behind misses the oldest; [`current`](Self::current) is always
+/// right.
 pub struct Members {
     view: Arc<View>,
     events: BoxStream<'static, MemberEvent>,

@@ -1,7 +1,8 @@
 //! A thread for one history.
 //!
-//! Everything random on a thread follows from the seed that it was armed with first (see [`entropy`]), so each history gets a thread that nothing
-//! ran on before. What it panics with comes back as words: an assertion of a node's core that fails is a finding and not the program's end.
+//! Everything random on a thread follows from the seed that it was armed with first (see [`entropy`]), so each history
+//! gets a thread that nothing ran on before. What it panics with comes back as words: an assertion of a node's core
+//! that fails is a finding and not the program's end.
 
 use std::any::Any;
 use std::cell::RefCell;

@@ -1,9 +1,10 @@
 //! Randomness from the seed, for code that asks the operating system for it.
 //!
-//! The keys of hash maps and the generators of chitchat come from `getrandom`, which no seam of ours reaches. So this crate defines that
-//! symbol itself: the dynamic loader prefers a program's own definition over the C library's, and all who ask get here. A thread
-//! that is armed gets numbers from its seed, every other thread the system call's. Invariant: one thread, one stream. So a history owns a
-//! thread, arms it as the first thing that happens on it, before any map or generator exists there, and never leaves it.
+//! The keys of hash maps and the generators of chitchat come from `getrandom`, which no seam of ours reaches. So this
+//! crate defines that symbol itself: the dynamic loader prefers a program's own definition over the C library's, and
+//! all who ask get here. A thread that is armed gets numbers from its seed, every other thread the system call's.
+//! Invariant: one thread, one stream. So a history owns a thread, arms it as the first thing that happens on it, before
+//! any map or generator exists there, and never leaves it.
 //!
 //! This is the one file of the project with `unsafe` in it: a symbol of the C library cannot be taken over without.
 
@@ -12,8 +13,8 @@
 use std::cell::Cell;
 
 thread_local! {
-    /// The state of this thread's stream. Neither its first use nor the thread's end runs code of ours, so that it can be
-    /// asked at any moment.
+    /// The state of this thread's stream. Neither its first use nor the thread's end runs code of ours, so that it can
+    /// be asked at any moment.
     static STREAM: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
@@ -51,8 +52,8 @@ mod symbol {
     /// Takes the place of the C library's function of this name, with its contract.
     ///
     /// # Safety
-    /// `buffer` must be valid for writes of `length` bytes; with a length of 0, which is how others probe for the function, it is
-    /// not looked at.
+    /// `buffer` must be valid for writes of `length` bytes; with a length of 0, which is how others probe for the
+    /// function, it is not looked at.
     #[unsafe(no_mangle)]
     unsafe extern "C" fn getrandom(buffer: *mut c_void, length: usize, flags: c_uint) -> isize {
         let mut written = 0;

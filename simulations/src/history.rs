@@ -1,7 +1,7 @@
 //! What was asked, answered, heard and seen while a plan played: all that checkers know.
 //!
-//! A history is data, so that a checker can be shown a false one. Times are milliseconds of virtual time since the beginning; clients
-//! and nodes are the plan's numbers, processes are named by their [`Origin`], which no two share.
+//! A history is data, so that a checker can be shown a false one. Times are milliseconds of virtual time since the
+//! beginning; clients and nodes are the plan's numbers, processes are named by their [`Origin`], which no two share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
@@ -77,7 +77,8 @@ pub struct Asked {
     pub holders: usize,
     /// The numbers of the operations that the node itself wrote for it at once, from and to, if any.
     pub wrote: Option<(u64, u64)>,
-    /// How many nodes that ran, itself included, had those operations when it was answered; only of what waits for others to have them.
+    /// How many nodes that ran, itself included, had those operations when it was answered; only of what waits for
+    /// others to have them.
     pub had_by: Option<usize>,
     /// When it was answered and how; `None` when it never was, because it was given up or the process died.
     pub answer: Option<(u64, Result<Reply, Error>)>,
@@ -213,7 +214,8 @@ pub struct Sample {
 
 /// A node as it was seen.
 #[derive(Debug, Clone, PartialEq)]
-#[allow(clippy::struct_excessive_bools)] // Each is a state of its own: a node that is ready may stand still, load and hold.
+// Each is a state of its own: a node that is ready may stand still, load and hold.
+#[allow(clippy::struct_excessive_bools)]
 pub struct Seen {
     /// Its origin.
     pub origin: Origin,

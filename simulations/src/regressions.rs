@@ -1,7 +1,8 @@
 //! Seeds that once found something, and what.
 //!
-//! They are in `regressions.toml`, a line of reason with each. A seed means a plan only as long as nobody changes its scenario; so one that
-//! a change of the drawing makes harmless stays what it is, a seed among others, and the finding itself has a test where it was mended.
+//! They are in `regressions.toml`, a line of reason with each. A seed means a plan only as long as nobody changes its
+//! scenario; so one that a change of the drawing makes harmless stays what it is, a seed among others, and the finding
+//! itself has a test where it was mended.
 
 use std::time::Duration;
 

@@ -1,16 +1,16 @@
 //! Makes a plan smaller that breaks a promise, as long as the smaller one breaks it too.
 //!
-//! Delta debugging (Zeller and Hildebrandt, 2002): leave out half of the steps, quarters, eighths, down to single ones. Before that what
-//! usually goes at once: all after the breach, whole nodes, whole clients, whole kinds of faults; after it, settings that do not matter.
-//! Whoever shrinks says what "breaks it too" means by playing the candidate; the number of candidates is bounded, because each one is a
-//! whole history.
+//! Delta debugging (Zeller and Hildebrandt, 2002): leave out half of the steps, quarters, eighths, down to single ones.
+//! Before that what usually goes at once: all after the breach, whole nodes, whole clients, whole kinds of faults;
+//! after it, settings that do not matter. Whoever shrinks says what "breaks it too" means by playing the candidate; the
+//! number of candidates is bounded, because each one is a whole history.
 
 use std::collections::BTreeSet;
 
 use crate::plan::{Event, Fault, FaultKind, Plan, Settings, Step};
 
-/// Shrinks a plan. `still_breaks` plays a candidate; it is called at most `tries` times. Returns the smallest plan that broke the
-/// promise, which is the given one when nothing smaller did.
+/// Shrinks a plan. `still_breaks` plays a candidate; it is called at most `tries` times. Returns the smallest plan that
+/// broke the promise, which is the given one when nothing smaller did.
 pub fn shrink(plan: &Plan, tries: usize, still_breaks: &mut dyn FnMut(&Plan) -> bool) -> Plan {
     let mut shrinking = Shrinking { best: plan.clone(), tries, still_breaks };
     loop {

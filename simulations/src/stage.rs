@@ -1,7 +1,8 @@
 //! What both worlds offer to whoever plays a plan: time, faults, nodes to speak to and to look at.
 //!
-//! A stage decides nothing of what happens; it makes it happen. Nodes are numbers here. A stage is driven by one thread and
-//! deterministic: the same calls in the same order give the same history and the same [`trace_hash`](Stage::trace_hash).
+//! A stage decides nothing of what happens; it makes it happen. Nodes are numbers here. A stage is driven by one thread
+//! and deterministic: the same calls in the same order give the same history and the same
+//! [`trace_hash`](Stage::trace_hash).
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -26,8 +27,8 @@ pub trait Stage {
     /// Changes the world.
     fn inject(&mut self, fault: &Fault);
 
-    /// Takes all faults back that are no deaths: everything passes, nobody stands still, clocks are right. Processes that do not
-    /// run stay so.
+    /// Takes all faults back that are no deaths: everything passes, nobody stands still, clocks are right. Processes
+    /// that do not run stay so.
     fn heal(&mut self);
 
     /// A node as it is now; `None` when its process does not run.
@@ -36,12 +37,12 @@ pub trait Stage {
     /// Under which origin a node runs; `None` when its process does not.
     fn origin(&self, node: usize) -> Option<Origin>;
 
-    /// Lets something run in a node's process, from now on, in its turns and in its time: it does not while the process is paused,
-    /// and is dropped without another word when it dies. Returns false when the process does not run.
+    /// Lets something run in a node's process, from now on, in its turns and in its time: it does not while the process
+    /// is paused, and is dropped without another word when it dies. Returns false when the process does not run.
     fn run(&mut self, node: usize, job: LocalBoxFuture<'static, ()>) -> bool;
 
-    /// How often faults of each kind did something so far: a crash of a node that ran, a datagram that was lost, a stream that
-    /// was held up.
+    /// How often faults of each kind did something so far: a crash of a node that ran, a datagram that was lost, a
+    /// stream that was held up.
     fn occurred(&self) -> BTreeMap<FaultKind, u64>;
 
     /// What was carried so far.

@@ -1,7 +1,8 @@
 //! One plan, played and judged.
 //!
-//! Every trial has a thread of its own (see [`alone`]). A panic on it, whether of an invariant in a core or of a task of a node, is a broken
-//! promise like any other. What a trial found is named by its promise, so that a smaller plan can be asked whether it breaks the same.
+//! Every trial has a thread of its own (see [`alone`]). A panic on it, whether of an invariant in a core or of a task
+//! of a node, is a broken promise like any other. What a trial found is named by its promise, so that a smaller plan
+//! can be asked whether it breaks the same.
 
 use std::fmt;
 
@@ -93,8 +94,8 @@ fn play(plan: &Plan, world: Where) -> History {
     }
 }
 
-/// The key of every fourth world: what holds without a key has to hold with one. The network cannot tell a sealed snapshot from other traffic, so where it
-/// has to break one there is none.
+/// The key of every fourth world: what holds without a key has to hold with one. The network cannot tell a sealed
+/// snapshot from other traffic, so where it has to break one there is none.
 fn key(plan: &Plan) -> Option<Key> {
     let breaks_snapshot = plan.faults().any(|(_, fault)| matches!(fault, Fault::BreakSnapshot { .. }));
     (plan.seed % 4 == 1 && !breaks_snapshot).then(|| KEY.parse().ok())?

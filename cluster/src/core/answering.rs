@@ -8,7 +8,8 @@ use crate::limits::MAX_INCARNATIONS;
 use crate::link::handshake::{Answer, Hello, Knowledge, Notice, Refusal, judge};
 
 impl Core {
-    /// Answers a hello. After an acceptance of one that wants a link, [`handle_answered`](Self::handle_answered) follows once the answer is out.
+    /// Answers a hello. After an acceptance of one that wants a link, [`handle_answered`](Self::handle_answered)
+    /// follows once the answer is out.
     pub fn handle_hello(&mut self, hello: &Hello, version: u16) -> Answer {
         let me = self.me.clone();
         let notice = hello.notice.filter(|notice| notice.incarnation == me.incarnation);

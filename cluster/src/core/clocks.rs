@@ -1,9 +1,10 @@
 //! What time it is in the cluster: the median of the live nodes' wall clocks.
 //!
-//! A deadline is a moment, so that nodes have to agree what time it is, whatever their clocks show. Nodes ask each other on their links, and each corrects its own
-//! clock to the median. Small differences are left alone: a clock that is moved all the time is worth less than one that is a little off. A clock that
-//! is set moves nothing either: the time goes on as before, until answers of peers say otherwise.
-//! Nodes of the first release are not asked, and go by their own clocks.
+//! A deadline is a moment, so that nodes have to agree what time it is, whatever their clocks show. Nodes ask each
+//! other on their links, and each corrects its own clock to the median. Small differences are left alone: a clock that
+//! is moved all the time is worth less than one that is a little off. A clock that is set moves nothing either: the
+//! time goes on as before, until answers of peers say otherwise. Nodes of the first release are not asked, and go by
+//! their own clocks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

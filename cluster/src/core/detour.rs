@@ -1,8 +1,8 @@
 //! Where gossip goes over a link as well.
 //!
-//! A firewall may drop a node's datagrams and let its streams pass. Such a node would live for those that are linked with it, and be unknown to all others. So a
-//! question of gossip that follows an unanswered one to the same address is also sent over the link with the node there, if there is one; and what came
-//! over a link is answered over it.
+//! A firewall may drop a node's datagrams and let its streams pass. Such a node would live for those that are linked
+//! with it, and be unknown to all others. So a question of gossip that follows an unanswered one to the same address is
+//! also sent over the link with the node there, if there is one; and what came over a link is answered over it.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,8 +1,9 @@
 //! Calls to other nodes, and the loops that keep a link to each member.
 //!
-//! Of a pair the node with the smaller name dials. It calls again with growing waits for as long as the member is not Gone. Where no link comes of that, because it
-//! does not know the other or cannot get through to it, the other dials too; nobody dials while there is a link. A call is a
-//! connection and a hello; it serves one of three purposes: to ask a seed, to link, to tell an incarnation that it is Gone.
+//! Of a pair the node with the smaller name dials. It calls again with growing waits for as long as the member is not
+//! Gone. Where no link comes of that, because it does not know the other or cannot get through to it, the other dials
+//! too; nobody dials while there is a link. A call is a connection and a hello; it serves one of three purposes: to ask
+//! a seed, to link, to tell an incarnation that it is Gone.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -96,7 +97,8 @@ impl Core {
         self.outputs.push_back(Output::Call { number, to, hello: Box::new(hello) });
     }
 
-    /// A call has its outcome. Gives the link that the connection serves from now on; without one the connection is closed.
+    /// A call has its outcome. Gives the link that the connection serves from now on; without one the connection is
+    /// closed.
     pub fn handle_called(&mut self, now: Duration, number: u64, reached: Reached) -> Option<Link> {
         self.now = self.now.max(now);
         let Call { purpose, to, used } = self.calls.remove(&number)?;
@@ -211,7 +213,8 @@ impl Core {
         }
     }
 
-    /// Whether a refusal, given or got, is to be told and was not yet. Around a goodbye nodes refuse each other rightly, and none of them comes back.
+    /// Whether a refusal, given or got, is to be told and was not yet. Around a goodbye nodes refuse each other
+    /// rightly, and none of them comes back.
     pub(super) fn is_news_of(&mut self, refusal: &Refusal, news: String) -> bool {
         let is_usual = matches!(refusal, Refusal::Unready | Refusal::Yourself);
         self.phase != Phase::Leaving && !is_usual && self.told.is_news(news)
@@ -244,8 +247,8 @@ impl Core {
         }
     }
 
-    /// Whether this node makes the link with a member: it has the smaller name, or has waited in vain for the other's call. If both called at once, each
-    /// connection would replace the other, and take with it what was sent on that.
+    /// Whether this node makes the link with a member: it has the smaller name, or has waited in vain for the other's
+    /// call. If both called at once, each connection would replace the other, and take with it what was sent on that.
     fn has_to_dial(&self, node: &NodeId) -> bool {
         let has_waited = || self.unlinked_since(node).is_some_and(|since| self.now >= since + WAITS_FOR_CALL);
         self.me.node < *node || !self.links.contains_key(node) && has_waited()
@@ -317,7 +320,8 @@ impl Core {
 
     // ---- notices
 
-    /// An incarnation that is Gone here but lives, or lower than another, must take a new one. Each is told by one call at a time.
+    /// An incarnation that is Gone here but lives, or lower than another, must take a new one. Each is told by one call
+    /// at a time.
     pub(super) fn tell_gone(&mut self, member: Member) {
         let origin = member.origin();
         if self.notices.insert(origin) {

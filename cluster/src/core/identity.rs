@@ -1,8 +1,8 @@
 //! Which incarnation this node runs under.
 //!
-//! A peer that holds this node for Gone, or knows a newer incarnation of it, says so. The node then goes on under a higher one, at most once in
-//! [`REINCARNATION_PAUSE`]. A node that says goodbye takes none: peers that have heard the goodbye tell it rightly that it is Gone, and of
-//! another incarnation nobody would ever hear a goodbye.
+//! A peer that holds this node for Gone, or knows a newer incarnation of it, says so. The node then goes on under a
+//! higher one, at most once in [`REINCARNATION_PAUSE`]. A node that says goodbye takes none: peers that have heard the
+//! goodbye tell it rightly that it is Gone, and of another incarnation nobody would ever hear a goodbye.
 
 use rand::RngExt;
 use tracing::{error, warn};
@@ -63,7 +63,8 @@ impl Core {
         self.outputs.push_back(Output::Gossip);
     }
 
-    /// Takes a new incarnation: every link ends, and members that were Up stay so until gossip had time to find them again.
+    /// Takes a new incarnation: every link ends, and members that were Up stay so until gossip had time to find them
+    /// again.
     pub(super) fn take_incarnation_above(&mut self, above: Incarnation) {
         let linked: Vec<NodeId> = self.links.keys().cloned().collect();
         for node in linked {

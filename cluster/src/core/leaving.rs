@@ -33,7 +33,8 @@ pub struct Parting {
 }
 
 impl Core {
-    /// Says goodbye. Nothing is told from here on. [`parting`](Self::parting) says when it is over, at the latest after `deadline`.
+    /// Says goodbye. Nothing is told from here on. [`parting`](Self::parting) says when it is over, at the latest after
+    /// `deadline`.
     pub fn leave(&mut self, now: Duration, deadline: Duration) {
         self.now = self.now.max(now);
         self.phase = Phase::Leaving;

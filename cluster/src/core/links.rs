@@ -1,7 +1,8 @@
 //! Links: which are kept, whether they live, and how they end.
 //!
-//! Every `heartbeat_interval` this node asks a peer for the time, which shows both that they live. A peer of the first release answers no questions: it gets a
-//! heartbeat when nothing else was sent for as long. A link on which nothing has come for `read_timeout` is closed.
+//! Every `heartbeat_interval` this node asks a peer for the time, which shows both that they live. A peer of the first
+//! release answers no questions: it gets a heartbeat when nothing else was sent for as long. A link on which nothing
+//! has come for `read_timeout` is closed.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -16,14 +17,15 @@ use crate::link::Link;
 use crate::link::frame::ControlFrame;
 use crate::link::handshake::PROTOCOL_WITH_PINGS;
 
-/// How long to look for bytes that are there already when a link has been silent for too long: after a pause of this process its timers are
-/// over before it has read what came meanwhile.
+/// How long to look for bytes that are there already when a link has been silent for too long: after a pause of this
+/// process its timers are over before it has read what came meanwhile.
 const LAST_LOOK: Duration = Duration::from_millis(100);
 
 /// A link on which nothing comes after that long is one that large packets do not get through.
 const SOON: Duration = Duration::from_secs(1);
 
-/// How long a peer of the first release may be silent at least: it sends a heartbeat each second, however fast this node is to notice a death.
+/// How long a peer of the first release may be silent at least: it sends a heartbeat each second, however fast this
+/// node is to notice a death.
 const READ_TIMEOUT_OF_OLD: Duration = Duration::from_secs(4);
 
 /// A link that is in use.
@@ -50,8 +52,8 @@ impl Core {
         self.links.values().map(|kept| &kept.link)
     }
 
-    /// A peer that wanted a link has its answer, which this node gave as `as_me`. Gives the link that the connection serves from now on; without
-    /// one the connection is closed, because this node or the peer has changed meanwhile.
+    /// A peer that wanted a link has its answer, which this node gave as `as_me`. Gives the link that the connection
+    /// serves from now on; without one the connection is closed, because this node or the peer has changed meanwhile.
     pub fn handle_answered(&mut self, now: Duration, as_me: &Member, peer: &Member, version: u16) -> Option<Link> {
         self.now = self.now.max(now);
         self.link_with(as_me, peer, version)

@@ -1,15 +1,17 @@
 //! Which nodes are Up, Down and Gone: the states of the members as this node sees them.
 //!
-//! A member lives while gossip shows it, or while something comes from it on a link. Inputs are the members that gossip shows alive, what links prove (a
-//! handshake, bytes, a goodbye) and the time; outputs are [`MembershipEvent`]s. Gossip, sockets and timers are left to the shells. States go
-//! Up -> Down -> Up or Gone, per incarnation. Invariants, which tests cite:
+//! A member lives while gossip shows it, or while something comes from it on a link. Inputs are the members that gossip
+//! shows alive, what links prove (a handshake, bytes, a goodbye) and the time; outputs are [`MembershipEvent`]s.
+//! Gossip, sockets and timers are left to the shells. States go Up -> Down -> Up or Gone, per incarnation. Invariants,
+//! which tests cite:
 //! 1. an incarnation that is Gone never comes back, for as long as the fence remembers it;
 //! 2. of one name at most one incarnation is not Gone, and it is the highest that was seen;
 //! 3. every member that is announced Gone was announced Up before, once;
-//! 4. a suspicion only leads to Down; Gone takes the grace time *while this node was running*, a goodbye, or a successor.
+//! 4. a suspicion only leads to Down; Gone takes the grace time *while this node was running*, a goodbye, or a
+//!    successor.
 //!
-//! The last words of 4: a process that was stopped for an hour has not listened for an hour, so its pause does not count. It suspects no other node before
-//! it has listened again for a while.
+//! The last words of 4: a process that was stopped for an hour has not listened for an hour, so its pause does not
+//! count. It suspects no other node before it has listened again for a while.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -172,7 +174,8 @@ impl Membership {
         }
     }
 
-    /// Gossip starts afresh under a new identity of this node: members stay as they are until it has had time to find them.
+    /// Gossip starts afresh under a new identity of this node: members stay as they are until it has had time to find
+    /// them.
     pub fn handle_restart(&mut self, now: Duration, me: Member) {
         self.advance(now);
         self.me = me;
@@ -194,8 +197,8 @@ impl Membership {
         self.members.values().map(|entry| (&entry.member, entry.state()))
     }
 
-    /// Whom to greet in this gossip round: members that are Down, which gossip forgets long before their grace is over, and seeds at whose address no member
-    /// is. All nodes together greet each about [`GREETINGS`] times.
+    /// Whom to greet in this gossip round: members that are Down, which gossip forgets long before their grace is over,
+    /// and seeds at whose address no member is. All nodes together greet each about [`GREETINGS`] times.
     pub fn to_greet<R: Rng>(&self, seeds: &[SocketAddr], rng: &mut R) -> Vec<SocketAddr> {
         let members = || self.members.values().map(|entry| (entry.member.addr, entry.state()));
         let up = members().filter(|(_, state)| *state == MemberState::Up).count();
@@ -245,7 +248,8 @@ impl Membership {
         self.fence.order.iter().map(|(origin, _)| *origin)
     }
 
-    /// Incarnations that are Gone, or too low, and that gossip shows alive while none above them is Up: they must be told.
+    /// Incarnations that are Gone, or too low, and that gossip shows alive while none above them is Up: they must be
+    /// told.
     pub fn returned(&self) -> impl Iterator<Item = &Member> {
         let is_up = |node: &NodeId| matches!(self.member(node), Some((_, MemberState::Up)));
         self.returned.iter().filter(move |member| !is_up(&member.node))
@@ -290,7 +294,8 @@ impl Membership {
         }
     }
 
-    /// The one of two processes with this name that has the lower incarnation gives way. At our own address it can only be ourselves.
+    /// The one of two processes with this name that has the lower incarnation gives way. At our own address it can only
+    /// be ourselves.
     fn sight_namesake(&mut self, member: &Member) {
         if member.incarnation > self.me.incarnation && member.addr != self.me.addr && !self.superseded {
             self.superseded = true;

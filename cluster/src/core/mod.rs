@@ -1,11 +1,14 @@
-//! One node's part in its cluster, as a plain state machine: which nodes live, which are linked, which have to be called, and when.
+//! One node's part in its cluster, as a plain state machine: which nodes live, which are linked, which have to be
+//! called, and when.
 //!
-//! Inputs are what happened: gossip, the outcome of a call, a hello, the end of a link, time. Outputs say what is to be done. After any input a
-//! shell asks for outputs until there are none, and calls again at [`Core::next_wake`]. The core opens no socket and reads no clock: production
-//! drives it from [`net`](crate::net), a simulation from a network of its own.
+//! Inputs are what happened: gossip, the outcome of a call, a hello, the end of a link, time. Outputs say what is to be
+//! done. After any input a shell asks for outputs until there are none, and calls again at [`Core::next_wake`]. The
+//! core opens no socket and reads no clock: production drives it from [`net`](crate::net), a simulation from a network
+//! of its own.
 //!
-//! Times are since any fixed moment, the same for all inputs. Invariants: `MemberUp` is told before a member's `LinkUp`; a link that is not kept
-//! here is stopped; and before `MemberGone` is told the member's link is stopped, so that nothing more comes of it.
+//! Times are since any fixed moment, the same for all inputs. Invariants: `MemberUp` is told before a member's
+//! `LinkUp`; a link that is not kept here is stopped; and before `MemberGone` is told the member's link is stopped, so
+//! that nothing more comes of it.
 //!
 //! # Layout
 //! - [`membership`]: Up, Down and Gone
@@ -88,7 +91,8 @@ pub enum Output {
     SayLeft,
     /// Say by gossip with which live nodes this one has no link, instead of what it said before.
     SayBroken(BTreeSet<Origin>),
-    /// From now on the time is what this machine's wall clock shows and so many milliseconds, instead of the ones before.
+    /// From now on the time is what this machine's wall clock shows and so many milliseconds, instead of the ones
+    /// before.
     CorrectClock(i64),
     /// Something was queued on a link: send it.
     Send(Link),
@@ -296,7 +300,8 @@ impl Core {
         self.follow_membership();
     }
 
-    /// The layer above has heard from a peer that an origin is Gone: it is never taken back, and told so when it turns up alive.
+    /// The layer above has heard from a peer that an origin is Gone: it is never taken back, and told so when it turns
+    /// up alive.
     pub fn declare_gone(&mut self, now: Duration, origin: Origin, reason: GoneReason) {
         self.now = self.now.max(now);
         self.membership.handle_declared_gone(origin, reason);

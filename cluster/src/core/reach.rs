@@ -1,8 +1,9 @@
 //! Which links are broken, and which nodes can therefore be no key's home.
 //!
-//! A firewall may let a node's datagrams pass and block its streams: then the node is alive, and no other can talk to it. Each node reports by gossip the
-//! live nodes with which it has had no link for a while. From these reports all nodes compute the same nodes to leave out: [`left_out`]. A broken link
-//! counts as mended once it has held for the detection time. Nodes of an earlier release report nothing, and while one lives no node is left out.
+//! A firewall may let a node's datagrams pass and block its streams: then the node is alive, and no other can talk to
+//! it. Each node reports by gossip the live nodes with which it has had no link for a while. From these reports all
+//! nodes compute the same nodes to leave out: [`left_out`]. A broken link counts as mended once it has held for the
+//! detection time. Nodes of an earlier release report nothing, and while one lives no node is left out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,7 +25,8 @@ pub(super) struct Reach {
     candidates: (BTreeSet<Origin>, u32),
 }
 
-/// Gossip rounds for which the same nodes must come out before they are left out: by then all have heard what the others say.
+/// Gossip rounds for which the same nodes must come out before they are left out: by then all have heard what the
+/// others say.
 const SETTLED_ROUNDS: u32 = 3;
 
 impl Reach {
@@ -52,7 +54,8 @@ impl Watched {
             (self.is_linked, self.since) = (heard.is_some(), now);
         }
         self.heard = heard.or(self.heard);
-        // A node that has died is Down before its link counts as broken. A first link takes its time while many nodes start.
+        // A node that has died is Down before its link counts as broken. A first link takes its time while many nodes
+        // start.
         let broken_from =
             self.heard.map_or(self.since + config.detection_time() * 2, |heard| heard + config.read_timeout);
         self.is_broken = if self.is_linked {
@@ -130,9 +133,9 @@ impl Core {
     }
 }
 
-/// The nodes to leave out, each with its number of broken links, given all live nodes and the nodes that each has no link with. While a broken link remains,
-/// the node with most of them is left out; of two with as many, the one that started last. Counting reports alone would leave out all nodes: a host whose
-/// streams are blocked reports all others.
+/// The nodes to leave out, each with its number of broken links, given all live nodes and the nodes that each has no
+/// link with. While a broken link remains, the node with most of them is left out; of two with as many, the one that
+/// started last. Counting reports alone would leave out all nodes: a host whose streams are blocked reports all others.
 fn left_out(reports: &[(&Member, &BTreeSet<Origin>)]) -> Vec<(Member, usize)> {
     if reports.iter().all(|(_, broken)| broken.is_empty()) {
         return Vec::new();
@@ -170,7 +173,8 @@ mod tests {
     use super::*;
     use crate::id::{Incarnation, NodeId};
 
-    /// Nodes `n0`, `n1`, .. that started in this order, with the nodes that each has no link with; gives the nodes that are left out.
+    /// Nodes `n0`, `n1`, .. that started in this order, with the nodes that each has no link with; gives the nodes that
+    /// are left out.
     fn out(reports: &[&[usize]]) -> Vec<usize> {
         let members: Vec<Member> = (0..reports.len())
             .map(|n| Member {

@@ -1,10 +1,11 @@
 //! The way into a cluster: asking the seeds, at the start and for as long as one of them is not among the members.
 //!
-//! A probe is a call without a link. It tells a wrong seed from a dead one before any gossip flows, and finds out whether this node's name and
-//! incarnation are free. Names are resolved anew at each probe, and only addresses that answered as ours are given to gossip.
-//! Because probing never stops while a seed is missing, two halves that were started apart merge as soon as one seed of either is reached.
-//! Each trouble is logged once, and once more when it is over. A seed that does not answer is no trouble before `join_timeout`: of nodes that are
-//! started together none answers at first.
+//! A probe is a call without a link. It tells a wrong seed from a dead one before any gossip flows, and finds out
+//! whether this node's name and incarnation are free. Names are resolved anew at each probe, and only addresses that
+//! answered as ours are given to gossip. Because probing never stops while a seed is missing, two halves that were
+//! started apart merge as soon as one seed of either is reached. Each trouble is logged once, and once more when it is
+//! over. A seed that does not answer is no trouble before `join_timeout`: of nodes that are started together none
+//! answers at first.
 //!
 //! A seed may stand for several addresses: those of its name, and those of a range of ports. Processes take the ports
 //! of a range as they come and go, so free ones are no trouble, and are asked again for ever.
@@ -239,7 +240,8 @@ impl Core {
 
     // ---- before the node runs
 
-    /// Starts after the first round, unless the name is in use, every seed refuses this node, or it must join and cannot.
+    /// Starts after the first round, unless the name is in use, every seed refuses this node, or it must join and
+    /// cannot.
     fn start_or_ask_again(&mut self) {
         let is_over = self.since_start() >= self.config.join_timeout;
         let must_wait = self.config.require_join && self.seeds.accepted() == 0;
@@ -315,7 +317,8 @@ impl Core {
         if finally == self.seeds.wanted() { Verdict::Fail(error) } else { Verdict::Unless(error) }
     }
 
-    /// The node is among the others now: approaches the seeds that accepted it, which makes them members, and tells how the first round went.
+    /// The node is among the others now: approaches the seeds that accepted it, which makes them members, and tells how
+    /// the first round went.
     pub(super) fn run(&mut self) {
         self.phase = Phase::Running;
         self.seeds.backoff = Backoff::new(PROBE_MIN, PROBE_MAX);
@@ -394,13 +397,15 @@ impl Core {
         }
     }
 
-    /// When a node that has reached no seed is alone. A node that has only itself as a seed is found by the live nodes, if there are any.
+    /// When a node that has reached no seed is alone. A node that has only itself as a seed is found by the live nodes,
+    /// if there are any.
     fn alone_after(&self) -> Duration {
         let found = self.config.gossip_interval * FOUND_ROUNDS as u32;
         if self.seeds.wanted() == 0 { self.config.join_timeout.min(found) } else { self.config.join_timeout }
     }
 
-    /// Says that this node goes on alone. When others have found it, or a seed was reached and has gone, there is nothing to warn of.
+    /// Says that this node goes on alone. When others have found it, or a seed was reached and has gone, there is
+    /// nothing to warn of.
     fn tell_alone(&mut self) {
         self.seeds.may_be_alone = false;
         let tried = self.seeds.tried();
@@ -514,8 +519,8 @@ fn is_final(refusal: &Refusal) -> bool {
     )
 }
 
-/// Accepted by any before refused by any before unreachable before ourselves: a name may be that of several nodes, of which this is the first. What is not
-/// listened to of the loopback interface is nobody else's.
+/// Accepted by any before refused by any before unreachable before ourselves: a name may be that of several nodes, of
+/// which this is the first. What is not listened to of the loopback interface is nobody else's.
 ///
 /// Where this node has one port of a range, the others may be free, or of processes of another cluster.
 fn best(outcomes: Vec<(SocketAddr, Outcome)>, is_range: bool) -> Outcome {

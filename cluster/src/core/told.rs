@@ -1,7 +1,8 @@
 //! What the core logs of its members, and what it logs only once.
 //!
-//! A host that comes and goes must not fill the log: of each node there are at most [`LINES_A_MINUTE`] lines on its comings and goings, and the next line says how
-//! many were left out. A link that keeps breaking is told once, with the likely cause.
+//! A host that comes and goes must not fill the log: of each node there are at most [`LINES_A_MINUTE`] lines on its
+//! comings and goings, and the next line says how many were left out. A link that keeps breaking is told once, with the
+//! likely cause.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -73,7 +74,8 @@ impl Told {
         }
     }
 
-    /// A link was made, and nothing came on it after its first moment. Where that happens again and again, no retry mends it.
+    /// A link was made, and nothing came on it after its first moment. Where that happens again and again, no retry
+    /// mends it.
     pub(super) fn silent_from_the_start(&mut self, now: Duration, peer: &Member) {
         let breaks = &mut self.of.entry(peer.node.clone()).or_default().breaks;
         breaks.push_back(now);

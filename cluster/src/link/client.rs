@@ -1,9 +1,9 @@
 //! What a client and a node say before the first frame.
 //!
-//! A client is a process that is no member: it does not gossip, it has no replica, and no node dials it. Clients speak versions of their own, from 101
-//! on, where the body of the first message begins with the dialer's role. A node that speaks none of them
-//! refuses the client by the range of versions alone, and says which it speaks. What is said on the connection later is the business
-//! of the layer above.
+//! A client is a process that is no member: it does not gossip, it has no replica, and no node dials it. Clients speak
+//! versions of their own, from 101 on, where the body of the first message begins with the dialer's role. A node that
+//! speaks none of them refuses the client by the range of versions alone, and says which it speaks. What is said on the
+//! connection later is the business of the layer above.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,9 +1,10 @@
 //! Frames on a link: how a stream of bytes is cut, and what may be in it.
 //!
-//! A frame is a little-endian `u32` with the length of what follows, one class byte, and the payload. The length is checked before a
-//! byte is allocated for it. The decoder is pure and keeps this invariant: however the bytes are chunked, the same frames come out;
-//! and after the first error nothing more does, because a stream that lost its place has no next frame.
-//! Payloads share the read buffer: code that keeps one for long copies it, or keeps the buffer alive.
+//! A frame is a little-endian `u32` with the length of what follows, one class byte, and the payload. The length is
+//! checked before a byte is allocated for it. The decoder is pure and keeps this invariant: however the bytes are
+//! chunked, the same frames come out; and after the first error nothing more does, because a stream that lost its place
+//! has no next frame. Payloads share the read buffer: code that keeps one for long copies it, or keeps the buffer
+//! alive.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -28,7 +29,8 @@ pub enum ControlFrame {
     Goodbye,
     /// The sender has taken note of the goodbye.
     GoodbyeConfirmed,
-    /// The sender lives, and asks for the time: a number of its choice. From [`PROTOCOL_WITH_PINGS`](super::handshake::PROTOCOL_WITH_PINGS) on.
+    /// The sender lives, and asks for the time: a number of its choice. From
+    /// [`PROTOCOL_WITH_PINGS`](super::handshake::PROTOCOL_WITH_PINGS) on.
     Ping(u64),
     /// The answer.
     Pong {
@@ -37,7 +39,8 @@ pub enum ControlFrame {
         /// What the sender's wall clock shows.
         wall: WallMs,
     },
-    /// A message of gossip for which datagrams do not get through. From [`PROTOCOL_WITH_PINGS`](super::handshake::PROTOCOL_WITH_PINGS) on.
+    /// A message of gossip for which datagrams do not get through. From
+    /// [`PROTOCOL_WITH_PINGS`](super::handshake::PROTOCOL_WITH_PINGS) on.
     Gossip(Bytes),
 }
 

@@ -1,9 +1,10 @@
 //! The two messages before the first frame, and the verdict on them.
 //!
-//! The dialer sends a [`Hello`], the acceptor an [`Answer`]. Both begin with a magic that no other protocol has, the range of protocol
-//! versions and a length, in a layout that no later version may change; only the body behind it may. The verdict is pure:
-//! [`judge`] compares the hello with what this node knows. Invariants: a node never accepts another cluster's node, a second process under the name of
-//! a live node, or an incarnation that is Gone here; and a refusal tells the operator the reason in a sentence.
+//! The dialer sends a [`Hello`], the acceptor an [`Answer`]. Both begin with a magic that no other protocol has, the
+//! range of protocol versions and a length, in a layout that no later version may change; only the body behind it may.
+//! The verdict is pure: [`judge`] compares the hello with what this node knows. Invariants: a node never accepts
+//! another cluster's node, a second process under the name of a live node, or an incarnation that is Gone here; and a
+//! refusal tells the operator the reason in a sentence.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -16,7 +17,8 @@ use crate::event::Member;
 use crate::id::{Incarnation, NodeId};
 use crate::limits::{MAX_ALIKE, MAX_CLUSTER_NAME_BYTES, MAX_HANDSHAKE_BYTES, MAX_INCARNATIONS};
 
-/// The oldest link protocol that this build speaks with nodes. Clients have [versions](super::client::VERSIONS) of their own.
+/// The oldest link protocol that this build speaks with nodes. Clients have [versions](super::client::VERSIONS) of
+/// their own.
 pub const PROTOCOL_MIN: u16 = 1;
 
 /// The newest link protocol that this build speaks with nodes.

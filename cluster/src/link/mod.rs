@@ -1,9 +1,9 @@
 //! The way to one peer: what the layer above holds of an established connection.
 //!
-//! A [`Link`] only queues; the session that owns the socket empties the queue. It is cheap to clone and lives on one thread. Order
-//! is kept within a class. Invariant: once a link was stopped it accepts nothing and delivers nothing, so that code with an old
-//! one cannot send to the wrong incarnation. The parts that decide something are pure: [`frame`], [`handshake`], [`client`],
-//! [`outbox`].
+//! A [`Link`] only queues; the session that owns the socket empties the queue. It is cheap to clone and lives on one
+//! thread. Order is kept within a class. Invariant: once a link was stopped it accepts nothing and delivers nothing, so
+//! that code with an old one cannot send to the wrong incarnation. The parts that decide something are pure: [`frame`],
+//! [`handshake`], [`client`], [`outbox`].
 
 pub mod client;
 pub mod frame;
@@ -94,7 +94,8 @@ impl Link {
     }
 
     /// Closes the link, for example because the peer sent what the layer above cannot understand. A
-    /// [`ClusterEvent::LinkDown`](crate::ClusterEvent::LinkDown) with the reason follows, and the link is made anew after a pause.
+    /// [`ClusterEvent::LinkDown`](crate::ClusterEvent::LinkDown) with the reason follows, and the link is made anew
+    /// after a pause.
     pub fn close(&self, reason: impl Into<String>) {
         self.stop(reason);
     }

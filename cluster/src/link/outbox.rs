@@ -1,9 +1,10 @@
 //! What waits to be sent to one peer: three bounded queues and the order in which they are emptied.
 //!
-//! Control goes first, then stream, then bulk; but after a megabyte of stream one bulk frame gets its turn, so that a peer that is
-//! catching up is not starved by a busy cluster. Invariants: a class takes a frame only while it holds less than its cap, so that one
-//! frame may exceed the cap and a frame of any allowed size can be sent at all; a class that refused a frame announces exactly once
-//! that it has fallen under half its cap; a goodbye comes after everything that was queued before it.
+//! Control goes first, then stream, then bulk; but after a megabyte of stream one bulk frame gets its turn, so that a
+//! peer that is catching up is not starved by a busy cluster. Invariants: a class takes a frame only while it holds
+//! less than its cap, so that one frame may exceed the cap and a frame of any allowed size can be sent at all; a class
+//! that refused a frame announces exactly once that it has fallen under half its cap; a goodbye comes after everything
+//! that was queued before it.
 //!
 //! A queue of a few megabytes keeps a fast link busy, and on a slow one whatever comes next waits for all of it. So a
 //! frame that can wait is put here only while the stream is [calm](Outbox::is_calm).

@@ -1,8 +1,8 @@
 //! The clients of a node: which are let in, how many, and where their connections go.
 //!
-//! The listener hands a client's first message over to here. An accepted connection goes up to the layer above, which has asked for clients
-//! once it can serve them. Invariant: a client counts against [`MAX_CLIENTS`] for as long as its [`Place`] lives, and against nothing of the
-//! nodes.
+//! The listener hands a client's first message over to here. An accepted connection goes up to the layer above, which
+//! has asked for clients once it can serve them. Invariant: a client counts against [`MAX_CLIENTS`] for as long as its
+//! [`Place`] lives, and against nothing of the nodes.
 
 use std::cell::RefCell;
 use std::fmt;

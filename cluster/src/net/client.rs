@@ -1,6 +1,7 @@
 //! The calling side of a client: it finds a node that takes it.
 //!
-//! The addresses are tried in turn. Each search begins behind the address that was used last, because the node there has probably died.
+//! The addresses are tried in turn. Each search begins behind the address that was used last, because the node there
+//! has probably died.
 
 use std::fmt;
 use std::time::Duration;
@@ -60,8 +61,8 @@ impl ClientDialer {
         Self { world, cluster, nodes, backoff: Backoff::new(BACKOFF.0, BACKOFF.1), rng }
     }
 
-    /// Tries each address once, until a node takes this client. Gives the connection, if there is one, and what went wrong at the addresses
-    /// before, in words.
+    /// Tries each address once, until a node takes this client. Gives the connection, if there is one, and what went
+    /// wrong at the addresses before, in words.
     pub async fn search(&mut self) -> (Option<Connected>, Vec<(String, String)>) {
         let mut failed = Vec::new();
         for _ in 0..self.nodes.len() {

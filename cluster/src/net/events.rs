@@ -1,9 +1,9 @@
 //! The one way up: events in one total order through one bounded channel.
 //!
-//! Readers of links wait while the channel is full, which stops TCP and so the sender. The tasks that keep the cluster alive must not wait
-//! for the layer above, so what they tell goes into a backlog in front of the channel. Invariant: nothing overtakes the backlog, so that
-//! the order of the events is the order in which they happened. The backlog stays short because the tasks that could fill it wait for
-//! [`EventGate::drained`] first.
+//! Readers of links wait while the channel is full, which stops TCP and so the sender. The tasks that keep the cluster
+//! alive must not wait for the layer above, so what they tell goes into a backlog in front of the channel. Invariant:
+//! nothing overtakes the backlog, so that the order of the events is the order in which they happened. The backlog
+//! stays short because the tasks that could fill it wait for [`EventGate::drained`] first.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;

@@ -1,7 +1,8 @@
 //! What the tasks of one node share: the core, and the way from what it wants to what is done.
 //!
-//! Everything here is synchronous and on one thread. A task that has something to tell the core [drives](Hub::drive) it, and what follows is begun before
-//! the next input: so no input can be interrupted half-way, and the order of calls is the order of events.
+//! Everything here is synchronous and on one thread. A task that has something to tell the core [drives](Hub::drive)
+//! it, and what follows is begun before the next input: so no input can be interrupted half-way, and the order of calls
+//! is the order of events.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;

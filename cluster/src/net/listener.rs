@@ -1,7 +1,8 @@
 //! The answering side: connections come in, say who they are within a bounded time and size, and get a verdict.
 //!
-//! Whatever connects to the port is met here: peers, clients, port scanners, browsers. Anything that is not a hello costs a few bytes of reading and
-//! a count, never a log line above debug and never an answer, so that nobody can fill the disk from outside.
+//! Whatever connects to the port is met here: peers, clients, port scanners, browsers. Anything that is not a hello
+//! costs a few bytes of reading and a count, never a log line above debug and never an answer, so that nobody can fill
+//! the disk from outside.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -97,7 +98,8 @@ async fn meet(
     }
 }
 
-/// The connections that have not finished their handshake, by number, the oldest first. One whose sender is dropped gives way to others.
+/// The connections that have not finished their handshake, by number, the oldest first. One whose sender is dropped
+/// gives way to others.
 #[derive(Debug, Default)]
 pub(crate) struct PendingHandshakes {
     connections: RefCell<BTreeMap<u64, (IpAddr, oneshot::Sender<()>)>>,
@@ -105,7 +107,8 @@ pub(crate) struct PendingHandshakes {
 }
 
 impl PendingHandshakes {
-    /// A connection from this address begins. Where there are too many of the address it costs the oldest of those, and else the oldest of all.
+    /// A connection from this address begins. Where there are too many of the address it costs the oldest of those, and
+    /// else the oldest of all.
     fn begin(&self, from: IpAddr) -> (u64, oneshot::Receiver<()>) {
         let mut connections = self.connections.borrow_mut();
         let of_address = || connections.iter().filter(|(_, (address, _))| *address == from).map(|(number, _)| *number);

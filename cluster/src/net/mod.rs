@@ -1,7 +1,7 @@
 //! The network seam, and the tasks that work over it.
 //!
-//! [`Network`] is the one way out of this crate: TCP, UDP and name resolution. Production uses [`TokioNetwork`]; a simulation brings its
-//! own. What the tasks decide is in the cores; here they only move bytes and time.
+//! [`Network`] is the one way out of this crate: TCP, UDP and name resolution. Production uses [`TokioNetwork`]; a
+//! simulation brings its own. What the tasks decide is in the cores; here they only move bytes and time.
 
 pub(crate) mod admission;
 pub(crate) mod client;

@@ -1,8 +1,9 @@
 //! A link's connection: bytes from the outbox to the socket, and from the socket to the layer above.
 //!
-//! Reader and writer are two tasks, so that neither uses up the other's turn. The writer puts as many waiting frames into one write
-//! as fit; the reader cuts all frames out of each read and waits when the layer above does not keep up, which stops the peer by TCP. The
-//! session decides nothing: frames and goodbyes go to the hub, and the hub stops a link by its handle.
+//! Reader and writer are two tasks, so that neither uses up the other's turn. The writer puts as many waiting frames
+//! into one write as fit; the reader cuts all frames out of each read and waits when the layer above does not keep up,
+//! which stops the peer by TCP. The session decides nothing: frames and goodbyes go to the hub, and the hub stops a
+//! link by its handle.
 
 use std::io;
 use std::pin::pin;

@@ -1,7 +1,7 @@
 //! The network seam over tokio's sockets: what production runs on.
 //!
-//! It adds nothing but `TCP_NODELAY`: links coalesce what waits by themselves, and a frame that does not wait for others must not wait
-//! for the kernel either.
+//! It adds nothing but `TCP_NODELAY`: links coalesce what waits by themselves, and a frame that does not wait for
+//! others must not wait for the kernel either.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,6 +1,7 @@
 //! Sealed datagrams: a mark, a fresh nonce, and the rest under the key.
 //!
-//! A nonce has 24 random bytes, so that none comes twice. A recorded datagram that is sent again opens, and says to gossip what gossip knows already.
+//! A nonce has 24 random bytes, so that none comes twice. A recorded datagram that is sent again opens, and says to
+//! gossip what gossip knows already.
 
 use std::io;
 use std::net::SocketAddr;

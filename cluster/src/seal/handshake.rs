@@ -1,7 +1,7 @@
 //! The two messages in which both sides of a connection prove that they have a key.
 //!
-//! They are framed as the handshake of a link is, under a version of their own, so that a side without a key can say why it refuses. What is said without a seal is
-//! never shown to an operator as it came: this file has the words.
+//! They are framed as the handshake of a link is, under a version of their own, so that a side without a key can say
+//! why it refuses. What is said without a seal is never shown to an operator as it came: this file has the words.
 
 use std::io::{self, ErrorKind};
 

@@ -1,11 +1,13 @@
 //! The cluster key: only those who have it take part.
 //!
-//! `Sealed` lies between the network and everything else: datagrams are sealed one by one (`datagram`), and streams after a handshake in which both sides
-//! prove that they have a key (`handshake`, `stream`). What does not open is dropped and counted here, before anything parses it. The cryptography is that of
-//! the crates `snow` (Noise, `NNpsk0`: the key is the pre-shared secret, and each connection has secrets of its own, so that a key which
-//! leaks later opens nothing that was recorded) and `chacha20poly1305`. The cluster's name is bound to all of it.
+//! `Sealed` lies between the network and everything else: datagrams are sealed one by one (`datagram`), and streams
+//! after a handshake in which both sides prove that they have a key (`handshake`, `stream`). What does not open is
+//! dropped and counted here, before anything parses it. The cryptography is that of the crates `snow` (Noise, `NNpsk0`:
+//! the key is the pre-shared secret, and each connection has secrets of its own, so that a key which leaks later opens
+//! nothing that was recorded) and `chacha20poly1305`. The cluster's name is bound to all of it.
 //!
-//! Invariant: with [`KeyMode::Require`] nothing of another process reaches the rest of the node before that process has proven that it has a key.
+//! Invariant: with [`KeyMode::Require`] nothing of another process reaches the rest of the node before that process has
+//! proven that it has a key.
 
 mod datagram;
 mod handshake;

@@ -1,7 +1,8 @@
 //! A sealed connection as a stream of bytes.
 //!
-//! What is written goes out in frames of at most 64 KiB: a length of two bytes, and the rest under the connection's own secrets, numbered by the cipher. So
-//! a frame that was altered, repeated, left out or moved does not open, and the connection ends.
+//! What is written goes out in frames of at most 64 KiB: a length of two bytes, and the rest under the connection's own
+//! secrets, numbered by the cipher. So a frame that was altered, repeated, left out or moved does not open, and the
+//! connection ends.
 
 use std::io::{self, ErrorKind};
 use std::pin::Pin;

@@ -1,7 +1,8 @@
 //! A network that can be cut off and healed, as a partition or a stopped process looks to its peers.
 //!
-//! While it is cut, datagrams vanish, connects fail, names are not resolved and connections are silent in both directions. A connection that was silent
-//! stays so after the heal, since what it lost is not sent again: links must find that out by themselves.
+//! While it is cut, datagrams vanish, connects fail, names are not resolved and connections are silent in both
+//! directions. A connection that was silent stays so after the heal, since what it lost is not sent again: links must
+//! find that out by themselves.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -3,10 +3,11 @@
 use std::net::{Ipv4Addr, TcpStream};
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// A port of 127.0.0.1 on which nothing listens, and which no other test of this process is given. Ports are below those that the system hands
-/// out for connections, and begin at another number in each test process.
+/// A port of 127.0.0.1 on which nothing listens, and which no other test of this process is given. Ports are below
+/// those that the system hands out for connections, and begin at another number in each test process.
 ///
-/// It is connected to and not bound: a process that another test starts in that moment would inherit the socket and hold the port.
+/// It is connected to and not bound: a process that another test starts in that moment would inherit the socket and
+/// hold the port.
 pub(crate) fn free_port() -> u16 {
     free_ports(1)
 }

@@ -1,6 +1,7 @@
 //! Clients of two Socket.IO servers, which measure how what one says reaches the others. `run` starts it.
 //!
-//! They speak the protocol over plain TCP and look at no more of a frame than they must, so that the servers are what is measured.
+//! They speak the protocol over plain TCP and look at no more of a frame than they must, so that the servers are what
+//! is measured.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
@@ -51,8 +52,8 @@ struct Arrivals {
     delays: Vec<Duration>,
 }
 
-/// Takes the addresses of two servers. Prints the median and the 99th percentile of the delay in microseconds, the deliveries a second in a
-/// burst, and how many of how many arrived.
+/// Takes the addresses of two servers. Prints the median and the 99th percentile of the delay in microseconds, the
+/// deliveries a second in a burst, and how many of how many arrived.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Trouble> {
     let servers: Vec<String> = std::env::args().skip(1).collect();
@@ -168,7 +169,8 @@ async fn listen(
     }
 }
 
-/// Reads a packet of a server, from a frame of up to 64 kB. A server that asks whether the client lives gets an answer first.
+/// Reads a packet of a server, from a frame of up to 64 kB. A server that asks whether the client lives gets an answer
+/// first.
 async fn read_packet(
     reader: &mut BufReader<OwnedReadHalf>,
     writer: &Writer,

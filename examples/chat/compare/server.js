@@ -1,4 +1,5 @@
-// What `examples/chat` does, in Node with Socket.IO's own adapter over a Redis. Takes two ports: for clients, and of the Redis.
+// What `examples/chat` does, in Node with Socket.IO's own adapter over a Redis. Takes two ports: for clients, and of
+// the Redis.
 "use strict";
 const { createAdapter } = require("@socket.io/redis-adapter");
 const { createClient } = require("redis");

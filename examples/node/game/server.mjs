@@ -1,4 +1,5 @@
-// A game on Colyseus: four players colour a floor. A player who comes to one process may get a seat in a room of another.
+// A game on Colyseus: four players colour a floor. A player who comes to one process may get a seat in a room of
+// another.
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
 

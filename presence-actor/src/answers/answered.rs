@@ -1,11 +1,12 @@
 //! Calls that were answered by operations, so that no home carries them out again.
 //!
-//! Every node makes the record of an answer when it applies the operation. The record lives until the caller says in its own stream that it has the
-//! answer, or is Gone. Snapshots contain the records, as they contain the effects of the operations. There is one record for each operation, also
-//! where two homes have answered one call.
+//! Every node makes the record of an answer when it applies the operation. The record lives until the caller says in
+//! its own stream that it has the answer, or is Gone. Snapshots contain the records, as they contain the effects of the
+//! operations. There is one record for each operation, also where two homes have answered one call.
 //!
-//! The record of a popped element lives longer: until the caller is known to have applied the pop. A caller that has given up puts the element back,
-//! and may learn of the pop from a snapshot only. If the caller timed out, the record stays for as long as the caller may return under a new origin.
+//! The record of a popped element lives longer: until the caller is known to have applied the pop. A caller that has
+//! given up puts the element back, and may learn of the pop from a snapshot only. If the caller timed out, the record
+//! stays for as long as the caller may return under a new origin.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -32,7 +33,8 @@ pub(crate) struct Dot {
     pub(crate) seq: u64,
 }
 
-/// What is kept of an answered call: the operation that did it, and the answer for a caller who learns of it from a snapshot.
+/// What is kept of an answered call: the operation that did it, and the answer for a caller who learns of it from a
+/// snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub(crate) dot: Dot,

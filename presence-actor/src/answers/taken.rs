@@ -1,7 +1,7 @@
 //! Recent pops of elements, and what became of each.
 //!
-//! The home of a key pops an element once. But a second home that could not know of the first may have popped it too, for another caller. Only the
-//! callers know which of them received the element.
+//! The home of a key pops an element once. But a second home that could not know of the first may have popped it too,
+//! for another caller. Only the callers know which of them received the element.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -40,7 +40,8 @@ pub(crate) struct TakenElements {
 }
 
 impl TakenElements {
-    /// Takes note of a pop, or of what became of it; returns whether there was room. The oldest elements are forgotten, but not those that are `kept`.
+    /// Takes note of a pop, or of what became of it; returns whether there was room. The oldest elements are forgotten,
+    /// but not those that are `kept`.
     pub(crate) fn note(&mut self, element: ElementKey, take: Take, kept: impl Fn(ElementKey) -> bool) -> bool {
         let takes = self.takes.entry(element).or_default();
         if takes.is_empty() {

@@ -108,8 +108,8 @@ impl State {
         true
     }
 
-    /// This node goes on under a new origin, because peers hold the old one for Gone. What it owns is asserted again, unless it is
-    /// leaving: that would come back only to go.
+    /// This node goes on under a new origin, because peers hold the old one for Gone. What it owns is asserted again,
+    /// unless it is leaving: that would come back only to go.
     pub fn handle_reincarnated(&mut self, member: &Member, now: WallMs) {
         let old = self.me;
         let new = self.origins.intern(member.origin(), self.life.age());

@@ -2,9 +2,9 @@
 //!
 //! A plain value without IO, clock or task. Inputs are commands (`commands/`), frames and link events (`peer/`),
 //! membership, and time; outputs are frames ([`State::poll_stream`], [`State::poll_bulk`]) and
-//! [`State::poll_event`]. After any input a shell asks for outputs until there are none. Every write, local or remote, goes
-//! through `Keyspace::apply`, so that all nodes compute alike; only what an author writes over his own row does not have to
-//! (`commands/again.rs`).
+//! [`State::poll_event`]. After any input a shell asks for outputs until there are none. Every write, local or remote,
+//! goes through `Keyspace::apply`, so that all nodes compute alike; only what an author writes over his own row does
+//! not have to (`commands/again.rs`).
 
 pub(crate) mod commands;
 mod event;
@@ -189,7 +189,8 @@ impl State {
         self.origins.vector()
     }
 
-    /// What is remembered of origins that have left the vector: per origin the last operation that was applied here before.
+    /// What is remembered of origins that have left the vector: per origin the last operation that was applied here
+    /// before.
     pub fn forgotten(&self) -> crdts::VClock<Origin> {
         let mut forgotten = crdts::VClock::new();
         forgotten.dots.extend(self.origins.forgotten.iter());

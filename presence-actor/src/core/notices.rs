@@ -1,7 +1,8 @@
 //! What an operator should hear of without asking: thresholds that were crossed, looked at once a gossip round.
 //!
-//! Each is told when it changes and not again, so that a log shows when something began and when it ended. Nothing here decides
-//! anything: commands are refused where they are checked, and homes serve as [`homed`](crate::core::homed) says.
+//! Each is told when it changes and not again, so that a log shows when something began and when it ended. Nothing here
+//! decides anything: commands are refused where they are checked, and homes serve as [`homed`](crate::core::homed)
+//! says.
 
 use std::collections::BTreeMap;
 

@@ -39,8 +39,8 @@ impl State {
         self.written() - self.heard_by_somebody
     }
 
-    /// Whether every live peer has confirmed all operations, all that waits for linked peers was handed to their links, and homes have said what became
-    /// of this node's calls.
+    /// Whether every live peer has confirmed all operations, all that waits for linked peers was handed to their links,
+    /// and homes have said what became of this node's calls.
     pub fn is_flushed(&self) -> bool {
         self.unconfirmed() == 0 && self.are_calls_over() && self.peers.values().all(|peer| peer.outbox.is_empty())
     }

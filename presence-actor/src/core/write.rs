@@ -85,7 +85,8 @@ impl State {
         self.early_erasures = waiting;
     }
 
-    /// Resolves an operation's observation to this node's indices. An origin that is not known here has nothing to erase.
+    /// Resolves an operation's observation to this node's indices. An origin that is not known here has nothing to
+    /// erase.
     pub(crate) fn resolve<'a>(&self, author: OriginIx, seq: u64, action: &Action<'a>) -> Erase<'a> {
         let mut erase = Erase { author, seq, dots: SmallVec::new(), counts: Vec::new() };
         if let Some(Seen { dots, counts }) = action.seen() {

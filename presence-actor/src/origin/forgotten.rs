@@ -1,10 +1,12 @@
 //! How far each forgotten origin was known.
 //!
-//! This costs no traffic, because a node speaks of a forgotten origin only to peers that mention it. It is there for what arrives late: a row, an
-//! operation or a vector of such an origin is judged by the number at which it was forgotten, so nothing of it counts as new.
+//! This costs no traffic, because a node speaks of a forgotten origin only to peers that mention it. It is there for
+//! what arrives late: a row, an operation or a vector of such an origin is judged by the number at which it was
+//! forgotten, so nothing of it counts as new.
 //!
-//! Bounded: beyond the cap the oldest record that no peer mentions is dropped. A peer that mentions that origin later was away for as long as it takes
-//! so many others to die. A record that a peer does mention stays whatever the cap says: the peer waits to hear that this node has forgotten the origin.
+//! Bounded: beyond the cap the oldest record that no peer mentions is dropped. A peer that mentions that origin later
+//! was away for as long as it takes so many others to die. A record that a peer does mention stays whatever the cap
+//! says: the peer waits to hear that this node has forgotten the origin.
 
 use foldhash::fast::RandomState;
 use headcount_cluster::Origin;

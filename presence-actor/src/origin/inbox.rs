@@ -1,9 +1,9 @@
 //! Operations that arrived and wait for what they depend on.
 //!
-//! Why: first in, first out per origin is not enough. A removal by Q of O's row can arrive before O's addition; applied at
-//! once it would remove nothing, and the row would come back for ever. So the removal waits, and Q's
-//! stream with it. Bounded: what does not fit is dropped and fetched again by anti-entropy, because the
-//! origin's applied number has not moved.
+//! Why: first in, first out per origin is not enough. A removal by Q of O's row can arrive before O's addition; applied
+//! at once it would remove nothing, and the row would come back for ever. So the removal waits, and Q's stream with it.
+//! Bounded: what does not fit is dropped and fetched again by anti-entropy, because the origin's applied number has not
+//! moved.
 
 use std::collections::VecDeque;
 

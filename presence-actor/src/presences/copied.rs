@@ -1,7 +1,7 @@
 //! A copy of a topic's rows, from which the list of its sessions is made.
 //!
-//! Making the list takes several times as long as copying the rows: references are parsed, sessions are sorted by key, and each takes
-//! three allocations. Writers would wait for all that if it happened under the lock.
+//! Making the list takes several times as long as copying the rows: references are parsed, sessions are sorted by key,
+//! and each takes three allocations. Writers would wait for all that if it happened under the lock.
 
 use std::collections::BTreeMap;
 

@@ -6,7 +6,8 @@ use std::fmt;
 use bytes::Bytes;
 use headcount_cluster::{NodeId, Origin};
 
-/// The name of a tracked session: unique in the cluster, and the same as long as the session is tracked. Names sort by node, then by age.
+/// The name of a tracked session: unique in the cluster, and the same as long as the session is tracked. Names sort by
+/// node, then by age.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PresenceRef(u128);
 
@@ -59,12 +60,13 @@ pub type Presences = BTreeMap<Bytes, Vec<Present>>;
 /// | who is in a room, once each | [`arrived`](Self::arrived) and [`gone`](Self::gone) |
 /// | each device or connection, and its meta | [`joins`](Self::joins) and [`leaves`](Self::leaves) |
 ///
-/// A player may have several sessions under one key. One that reconnects on another node joins there before her old session is found to be
-/// dead and leaves: she has then joined twice and left once, and is still in the room. `arrived` and `gone` say nothing of that.
-/// Applied diff by diff, they always give the keys of [`presences`](crate::Tracking::presences).
+/// A player may have several sessions under one key. One that reconnects on another node joins there before her old
+/// session is found to be dead and leaves: she has then joined twice and left once, and is still in the room. `arrived`
+/// and `gone` say nothing of that. Applied diff by diff, they always give the keys of
+/// [`presences`](crate::Tracking::presences).
 ///
-/// A session that came and went between two diffs is in neither part. One whose meta was [updated](crate::Tracked::update) is in
-/// both, with its old meta in `leaves` and the new one in `joins`.
+/// A session that came and went between two diffs is in neither part. One whose meta was
+/// [updated](crate::Tracked::update) is in both, with its old meta in `leaves` and the new one in `joins`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Diff {

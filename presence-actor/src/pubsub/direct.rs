@@ -1,9 +1,9 @@
 //! Direct topics: messages to nodes that are chosen one by one.
 //!
-//! Requests between nodes travel on them. Their names are reserved: no command of a user takes one, no pattern matches one, and
-//! `channels` does not list them. Their messages wait in the same queues as all others, so they come in order, and after what their
-//! sender wrote before. This part knows which peers receive which topic, and keeps what has arrived until the shell takes it; the
-//! queues are the peers'.
+//! Requests between nodes travel on them. Their names are reserved: no command of a user takes one, no pattern matches
+//! one, and `channels` does not list them. Their messages wait in the same queues as all others, so they come in order,
+//! and after what their sender wrote before. This part knows which peers receive which topic, and keeps what has
+//! arrived until the shell takes it; the queues are the peers'.
 //!
 //! Invariant: a message that was queued for a peer is sent to it, or the shell is told that the peer was lost.
 
@@ -54,7 +54,8 @@ pub enum Sent {
     },
 }
 
-/// How many peers had been lost at some moment. A loss voids what was queued for that peer before it, and nothing that came after.
+/// How many peers had been lost at some moment. A loss voids what was queued for that peer before it, and nothing that
+/// came after.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Losses(pub u64);
 
@@ -72,7 +73,8 @@ pub enum Arrival {
         /// The message.
         payload: Bytes,
     },
-    /// The link to a peer is closed, or the peer is Down or Gone. What was queued for it may have arrived; its answers may not come.
+    /// The link to a peer is closed, or the peer is Down or Gone. What was queued for it may have arrived; its answers
+    /// may not come.
     Lost {
         /// The peer.
         peer: Origin,

@@ -1,8 +1,9 @@
 //! Things by pattern, and those whose patterns match a topic.
 //!
-//! A topic that matches a pattern begins with what stands in the pattern before its first wildcard. So patterns stand together by that prefix,
-//! and a topic is compared only with those whose prefix it begins with. Finding them takes one lookup for each length that a prefix has, however
-//! many patterns there are. Patterns that begin with a wildcard share the empty prefix: each of them is tried for every topic.
+//! A topic that matches a pattern begins with what stands in the pattern before its first wildcard. So patterns stand
+//! together by that prefix, and a topic is compared only with those whose prefix it begins with. Finding them takes one
+//! lookup for each length that a prefix has, however many patterns there are. Patterns that begin with a wildcard share
+//! the empty prefix: each of them is tried for every topic.
 
 use std::collections::BTreeMap;
 

@@ -1,9 +1,10 @@
 //! This process's subscribers to topics that another program carries, such as a Redis.
 //!
-//! It gives out [`Subscription`]s like those of a node: bounded, with gaps that say how much was missed, ended by being dropped, by
-//! [`unsubscribe`](Subscribers::unsubscribe) or with their session. Which names the backend has to be asked for follows from who is here: it is
-//! told of each name that gets its first subscriber by the answer of [`subscribe`](Subscribers::subscribe), and of each that
-//! has lost its last by the closure given to [`new`](Subscribers::new).
+//! It gives out [`Subscription`]s like those of a node: bounded, with gaps that say how much was missed, ended by being
+//! dropped, by [`unsubscribe`](Subscribers::unsubscribe) or with their session. Which names the backend has to be asked
+//! for follows from who is here: it is told of each name that gets its first subscriber by the answer of
+//! [`subscribe`](Subscribers::subscribe), and of each that has lost its last by the closure given to
+//! [`new`](Subscribers::new).
 
 use std::fmt;
 use std::sync::{Arc, Weak};
@@ -30,14 +31,15 @@ pub struct Subscribers {
 }
 
 impl Subscribers {
-    /// None, with caps, of names that are hashed with `seed`. `abandoned` is called, under a lock, with each name that has lost its last
-    /// subscriber; it must not come back here.
+    /// None, with caps, of names that are hashed with `seed`. `abandoned` is called, under a lock, with each name that
+    /// has lost its last subscriber; it must not come back here.
     pub fn new(limits: Limits, seed: u64, abandoned: impl Fn(Kind, &[u8]) + Send + Sync + 'static) -> Arc<Self> {
         Arc::new(Self { topics: Mutex::new(Topics::new(seed)), limits, abandoned: Box::new(abandoned) })
     }
 
-    /// Adds a subscriber to a name, for a handle (`family`) and its session, of which zero is none. `added` is called under the
-    /// same lock, with whether it is the first of the name: so that what the backend is told keeps the order of what happened.
+    /// Adds a subscriber to a name, for a handle (`family`) and its session, of which zero is none. `added` is called
+    /// under the same lock, with whether it is the first of the name: so that what the backend is told keeps the order
+    /// of what happened.
     ///
     /// # Errors
     /// [`Error::TooLarge`](crate::Error::TooLarge), [`Error::TooMany`](crate::Error::TooMany).

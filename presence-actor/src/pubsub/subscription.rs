@@ -23,7 +23,8 @@ pub enum Event {
         /// The message.
         payload: Bytes,
     },
-    /// Messages are missing at this place: this subscriber was slow, or another node or the backend could not be reached for a while.
+    /// Messages are missing at this place: this subscriber was slow, or another node or the backend could not be
+    /// reached for a while.
     Gap {
         /// How many; `None` when that is unknown, and perhaps none.
         missed: Option<u64>,
@@ -43,8 +44,8 @@ impl Lossy for Event {
     }
 }
 
-/// A subscription: a stream of [`Event`]s. It ends with [`unsubscribe`](crate::Presence::unsubscribe), with its session and with its node; events that
-/// are queued by then still come. Dropping it unsubscribes.
+/// A subscription: a stream of [`Event`]s. It ends with [`unsubscribe`](crate::Presence::unsubscribe), with its session
+/// and with its node; events that are queued by then still come. Dropping it unsubscribes.
 pub struct Subscription {
     mailbox: Arc<Mailbox<Event>>,
     end: Option<Box<dyn FnOnce() + Send + Sync>>,

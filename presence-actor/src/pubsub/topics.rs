@@ -93,7 +93,8 @@ impl Topics {
         self.audiences.topics()
     }
 
-    /// Tells the subscribers of a topic that so many of its messages are missing; without a topic, all that some may be.
+    /// Tells the subscribers of a topic that so many of its messages are missing; without a topic, all that some may
+    /// be.
     pub(crate) fn tell_missed(&self, topic: Option<&[u8]>, count: u64) {
         let Some(topic) = topic else { return self.tell_gap() };
         let exact = self.audiences.get(Kind::Topic, topic).into_iter();

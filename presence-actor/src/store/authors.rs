@@ -1,6 +1,7 @@
 //! Which origins have written rows, and which rows readers see.
 //!
-//! Rows name their authors by index. Readers always see shared rows. They see a row that belongs to a node or a session only while its author is Up.
+//! Rows name their authors by index. Readers always see shared rows. They see a row that belongs to a node or a session
+//! only while its author is Up.
 
 use headcount_cluster::Origin;
 
@@ -40,7 +41,8 @@ pub(crate) struct Authors {
 }
 
 impl Authors {
-    /// Gives an index to an author: the next, or one that was left. One that is Gone from the beginning owns nothing here.
+    /// Gives an index to an author: the next, or one that was left. One that is Gone from the beginning owns nothing
+    /// here.
     pub(crate) fn enter(&mut self, ix: OriginIx, origin: Origin, standing: Standing) {
         let is_bare = standing == Standing::Gone;
         let author = Author { origin, standing, is_bare };

@@ -1,7 +1,7 @@
 //! What readers saw of a key before it was touched, and how that differs from what they see now.
 //!
-//! Noted are only the slots that an operation names, except where an operation on one slot can show or hide others: when rows of
-//! another type are stored, everything is noted, because the write may decide which type is shown.
+//! Noted are only the slots that an operation names, except where an operation on one slot can show or hide others:
+//! when rows of another type are stored, everything is noted, because the write may decide which type is shown.
 
 use std::collections::BTreeMap;
 

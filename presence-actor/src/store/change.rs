@@ -20,8 +20,9 @@ pub enum ChangeKind {
     Removed,
     /// As [`Removed`](Self::Removed), because the key's deadline has passed.
     Expired,
-    /// The key has another deadline: `new`, milliseconds since 1970 in decimal, as Redis's `PEXPIRETIME` gives them; `None` when the key
-    /// does not expire any more. A key that is removed has no such change: its deadline goes with it.
+    /// The key has another deadline: `new`, milliseconds since 1970 in decimal, as Redis's `PEXPIRETIME` gives them;
+    /// `None` when the key does not expire any more. A key that is removed has no such change: its deadline goes with
+    /// it.
     Deadline,
 }
 
@@ -50,8 +51,8 @@ pub struct Change {
     pub old: Option<Bytes>,
     /// The value now, or the deadline.
     pub new: Option<Bytes>,
-    /// The node that wrote the change. `None` when no write caused it (a deadline passed, or a node died or came back), and when it came
-    /// with a snapshot, which does not name authors.
+    /// The node that wrote the change. `None` when no write caused it (a deadline passed, or a node died or came back),
+    /// and when it came with a snapshot, which does not name authors.
     pub author: Option<Author>,
 }
 
@@ -61,7 +62,8 @@ pub struct Change {
 pub enum WatchEvent {
     /// Readers on this node see something else than before.
     Change(Change),
-    /// This watcher was slow, and changes were dropped at this place. [`Watch::current`](crate::Watch::current) starts anew.
+    /// This watcher was slow, and changes were dropped at this place. [`Watch::current`](crate::Watch::current) starts
+    /// anew.
     Gap {
         /// How many.
         missed: u64,

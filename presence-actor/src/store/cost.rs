@@ -1,7 +1,8 @@
 //! What stored rows are accounted for, in bytes.
 //!
-//! An estimate from the sizes of what is stored, not what the allocator says: it is the same on every node and for every order
-//! of writes, costs an addition, and returns to zero when all is gone. The benchmark compares it with what the process takes.
+//! An estimate from the sizes of what is stored, not what the allocator says: it is the same on every node and for
+//! every order of writes, costs an addition, and returns to zero when all is gone. The benchmark compares it with what
+//! the process takes.
 
 use super::ledger::Slot;
 use crate::blob::Blob;

@@ -1,7 +1,8 @@
 //! The count of rows, and where each owner's rows are.
 //!
-//! An origin is forgotten only when it has no row left, so rows are counted by origin. Rows of an owner leave together, so they are found through an index instead of a walk over all keys. Every place
-//! that adds or removes a row says so here; `core/invariants.rs` checks that the book agrees with the rows.
+//! An origin is forgotten only when it has no row left, so rows are counted by origin. Rows of an owner leave together,
+//! so they are found through an index instead of a walk over all keys. Every place that adds or removes a row says so
+//! here; `core/invariants.rs` checks that the book agrees with the rows.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,9 @@
 //! A list's rows: one for each element.
 //!
-//! The node that pushes an element decides its position once: one beyond the last position that it sees at that end. So the order is the same
-//! everywhere and does not depend on clocks: an element stands after those that its pusher had seen. Two nodes that push at once use the same
-//! position. Then stamp and origin decide, and the elements of one push stay together, as they would on one node.
+//! The node that pushes an element decides its position once: one beyond the last position that it sees at that end. So
+//! the order is the same everywhere and does not depend on clocks: an element stands after those that its pusher had
+//! seen. Two nodes that push at once use the same position. Then stamp and origin decide, and the elements of one push
+//! stay together, as they would on one node.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -60,8 +61,8 @@ impl List {
         }
     }
 
-    /// Where a push at this end stands. What was pushed at the left is always left of what was pushed at the right, also
-    /// when one of the two saw the list and the other an empty one.
+    /// Where a push at this end stands. What was pushed at the left is always left of what was pushed at the right,
+    /// also when one of the two saw the list and the other an empty one.
     pub(crate) fn position_beyond(&self, end: End) -> i64 {
         let at = |found: Option<(&ElementKey, &Element)>| found.map_or(0, |(key, _)| key.position);
         match end {

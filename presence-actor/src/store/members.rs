@@ -1,8 +1,8 @@
 //! A set's rows: per member one row for each origin and owner that added it and was not observed removed.
 //!
 //! A member is in the set while any row of it is visible. Rows of different owners do not replace each other: a player
-//! that two servers put into a lobby stays until both are gone. The list that readers were last given is kept, so that reading
-//! a set again copies nothing; whatever adds or removes a row here lets go of it.
+//! that two servers put into a lobby stays until both are gone. The list that readers were last given is kept, so that
+//! reading a set again copies nothing; whatever adds or removes a row here lets go of it.
 
 use headcount_cluster::{Hlc, Origin};
 use parking_lot::Mutex;

@@ -295,8 +295,8 @@ impl Register {
         self.put(tag, value, expiry, desk);
     }
 
-    /// Puts a lasting value in place of one that the same author wrote for the same owner, when there is nothing else. Returns
-    /// whether that was so.
+    /// Puts a lasting value in place of one that the same author wrote for the same owner, when there is nothing else.
+    /// Returns whether that was so.
     pub(crate) fn rewrite(&mut self, tag: Tag, value: &[u8], ledger: &mut Ledger) -> bool {
         let Few::One(Row { tag: known, held: Held::Lasting(held) }) = &mut self.rows else { return false };
         if !tag.succeeds(known) {

@@ -1,7 +1,7 @@
 //! A summary of a slot with many rows, so that only the first read after a change goes through them.
 //!
-//! A counter has a row for each session that counted, and there may be thousands. The summary is a note beside the rows, and any change
-//! of them lets it go ([`Few`](crate::few::Few)).
+//! A counter has a row for each session that counted, and there may be thousands. The summary is a note beside the
+//! rows, and any change of them lets it go ([`Few`](crate::few::Few)).
 
 use std::cell::OnceCell;
 
@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 use super::register::{ValueExpiry, View};
 use crate::dot::OriginIx;
 
-/// A slot with no more rows has no summary: going through them costs as little. In tests two rows have one, so that all worlds check it.
+/// A slot with no more rows has no summary: going through them costs as little. In tests two rows have one, so that all
+/// worlds check it.
 pub(super) const FEW_ROWS: usize = if cfg!(test) { 1 } else { 64 };
 
 /// What reads have found since the rows changed. Behind a lock of its own, because readers of the state share that.

@@ -1,8 +1,9 @@
 //! A walk over all rows that takes many turns, with anything happening in between.
 //!
-//! It goes over keys and, within a key, over its pieces, in the order of hashes ([`Rows::after`](crate::rows::Rows::after)) or of elements.
-//! A cursor names the last piece that was seen, so what is added, removed or moved meanwhile matters not: every piece
-//! that stays is met once. Values come one by one, because each may be as large as a frame has room for.
+//! It goes over keys and, within a key, over its pieces, in the order of hashes
+//! ([`Rows::after`](crate::rows::Rows::after)) or of elements. A cursor names the last piece that was seen, so what is
+//! added, removed or moved meanwhile matters not: every piece that stays is met once. Values come one by one, because
+//! each may be as large as a frame has room for.
 
 use std::ops::ControlFlow;
 

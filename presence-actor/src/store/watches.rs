@@ -1,13 +1,13 @@
 //! This node's watchers, and what was touched since they were last told.
 //!
 //! A change is a difference between what readers saw before an operation and what they see after it, slot by slot: so a
-//! hidden row, an expired key, a merged snapshot and a plain write are told by one rule, and nothing is told that no reader sees.
-//! Code that is about to change a watched key touches it first, which notes what readers see of just those slots
-//! (`before.rs`); after the operation that is compared. No copy of a watched key is kept, so watching a
-//! million keys costs nothing until they change, and a change costs what it touches. When nobody watches, one test.
+//! hidden row, an expired key, a merged snapshot and a plain write are told by one rule, and nothing is told that no
+//! reader sees. Code that is about to change a watched key touches it first, which notes what readers see of just those
+//! slots (`before.rs`); after the operation that is compared. No copy of a watched key is kept, so watching a million
+//! keys costs nothing until they change, and a change costs what it touches. When nobody watches, one test.
 //!
-//! Invariant: between two inputs nothing is touched and not told. Then what watchers were told of a key is what readers see of
-//! it, except that a key past its deadline may not have been told of yet; those that have are in `expired`.
+//! Invariant: between two inputs nothing is touched and not told. Then what watchers were told of a key is what readers
+//! see of it, except that a key past its deadline may not have been told of yet; those that have are in `expired`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -207,8 +207,8 @@ impl Watches {
         }
     }
 
-    /// What an operation is about to change; `first` names the first element that it pushes. A session's end touches the
-    /// places of its rows one by one instead.
+    /// What an operation is about to change; `first` names the first element that it pushes. A session's end touches
+    /// the places of its rows one by one instead.
     pub(crate) fn touch_scope(
         &mut self,
         rows: &Rows<Entry>,

@@ -17,8 +17,8 @@ use crate::watch::Watch;
 
 /// The sessions that join and leave a topic: a stream of [`Diff`]s, which ends with the node.
 ///
-/// The first diff comes at once and has all that are present as joins; it may be empty. Each later diff has all changes since the one
-/// before. A slow reader gets fewer and larger diffs, and misses no change.
+/// The first diff comes at once and has all that are present as joins; it may be empty. Each later diff has all changes
+/// since the one before. A slow reader gets fewer and larger diffs, and misses no change.
 pub struct PresenceDiffs {
     row_key: Bytes,
     watch: Watch,

@@ -1,7 +1,7 @@
 //! What a follower of a topic was told last.
 //!
-//! A roster has no queue: a diff is always the difference between what is present now and what the last diff left. Sessions are counted by key, so
-//! that a diff costs what has changed and not what is present.
+//! A roster has no queue: a diff is always the difference between what is present now and what the last diff left.
+//! Sessions are counted by key, so that a diff costs what has changed and not what is present.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,7 +63,8 @@ impl Roster {
         diff
     }
 
-    /// Counts the sessions that a diff adds and removes, and notes in it which keys got their first and which lost their last.
+    /// Counts the sessions that a diff adds and removes, and notes in it which keys got their first and which lost
+    /// their last.
     fn count(&mut self, diff: &mut Diff) {
         let changed = |part: &Presences, key: &Bytes| part.get(key).map_or(0, Vec::len);
         let keys: BTreeSet<&Bytes> = diff.joins.keys().chain(diff.leaves.keys()).collect();

@@ -10,8 +10,8 @@ use crate::error::Result;
 use crate::handle::ClusterPresence;
 use crate::presences::PresenceRef;
 
-/// A guard that keeps a session present. The session leaves when the guard is dropped, and with its node. The guard keeps its
-/// handle's [`session`](crate::Presence::session) open, as a clone of the handle would.
+/// A guard that keeps a session present. The session leaves when the guard is dropped, and with its node. The guard
+/// keeps its handle's [`session`](crate::Presence::session) open, as a clone of the handle would.
 #[must_use = "the session leaves when this guard is dropped: keep it with `let _seat = ..`, as `let _ = ..` drops it at once"]
 pub struct Tracked {
     presence: ClusterPresence,
@@ -36,8 +36,8 @@ impl Tracked {
         self.reference
     }
 
-    /// Replaces the meta of the session. Followers of the topic get one diff with the old meta among its `leaves` and the new one
-    /// among its `joins`. A future that is dropped after its first poll does not take the new meta back.
+    /// Replaces the meta of the session. Followers of the topic get one diff with the old meta among its `leaves` and
+    /// the new one among its `joins`. A future that is dropped after its first poll does not take the new meta back.
     ///
     /// # Errors
     /// [`Error::TooLarge`](crate::Error::TooLarge), [`Error::Closed`](crate::Error::Closed), and with an

@@ -36,8 +36,9 @@ use crate::watch::Watching as _;
 /// # }).unwrap();
 /// ```
 pub trait Tracking: HasHandle {
-    /// Makes `key` present under `topic` as long as the returned guard, this handle's session and this node live. Every follower gets `meta`
-    /// with it. Several sessions may be present under one key: each call makes one. When the future is dropped, nothing stays tracked.
+    /// Makes `key` present under `topic` as long as the returned guard, this handle's session and this node live. Every
+    /// follower gets `meta` with it. Several sessions may be present under one key: each call makes one. When the
+    /// future is dropped, nothing stays tracked.
     ///
     /// # Errors
     /// [`Error::TooLarge`](crate::Error::TooLarge), [`Error::Closed`](crate::Error::Closed), and with an

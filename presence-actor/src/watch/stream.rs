@@ -17,14 +17,15 @@ use crate::pubsub::Mailbox;
 use crate::store::change::{Change, WatchEvent};
 use crate::store::watches::{Selector, WatchId};
 
-/// The changes of a key, or of all keys with a prefix: a stream of [`WatchEvent`]s, in the order in which readers on this node
-/// see the changes. The stream ends with the node.
+/// The changes of a key, or of all keys with a prefix: a stream of [`WatchEvent`]s, in the order in which readers on
+/// this node see the changes. The stream ends with the node.
 ///
-/// At most [`watcher_queue`](crate::Limits::watcher_queue) changes wait for a watcher. Beyond that the oldest are dropped, and
-/// [`WatchEvent::Gap`] says how many. A program that keeps a copy then starts anew with [`current`](Self::current).
+/// At most [`watcher_queue`](crate::Limits::watcher_queue) changes wait for a watcher. Beyond that the oldest are
+/// dropped, and [`WatchEvent::Gap`] says how many. A program that keeps a copy then starts anew with
+/// [`current`](Self::current).
 ///
-/// With a [`LocalPresence`](crate::LocalPresence) the watch itself looks after deadlines, because there is no node that does. Awaiting it then needs
-/// tokio's timer as soon as any key has a deadline.
+/// With a [`LocalPresence`](crate::LocalPresence) the watch itself looks after deadlines, because there is no node that
+/// does. Awaiting it then needs tokio's timer as soon as any key has a deadline.
 pub struct Watch {
     selector: Selector,
     id: WatchId,
@@ -49,8 +50,8 @@ impl Watch {
         self.next().await
     }
 
-    /// The watched keys as readers see them now, as changes from nothing. This empties the queue, so that the next events follow without a
-    /// gap. Elements of a list come in their order.
+    /// The watched keys as readers see them now, as changes from nothing. This empties the queue, so that the next
+    /// events follow without a gap. Elements of a list come in their order.
     ///
     /// For a prefix this reads every key of the node.
     ///

@@ -1,7 +1,8 @@
 //! The door to watching.
 //!
-//! Not part of [`Presence`](crate::Presence): another backend of that API (a Redis server) knows neither the old value nor the author
-//! of a change, and does not tell of the rows that a dead node owned. So code that takes a `Watching` says that it needs a node.
+//! Not part of [`Presence`](crate::Presence): another backend of that API (a Redis server) knows neither the old value
+//! nor the author of a change, and does not tell of the rows that a dead node owned. So code that takes a `Watching`
+//! says that it needs a node.
 
 use std::future::Future;
 use std::sync::Arc;

@@ -1,8 +1,10 @@
-//! The same calls over every backend: `LocalPresence`, a cluster of three nodes on loopback, and a Redis on this machine.
+//! The same calls over every backend: `LocalPresence`, a cluster of three nodes on loopback, and a Redis on this
+//! machine.
 //!
-//! `cargo bench -p headcount --features redis --bench backends` measures all in one run: calls that are awaited one after the other, and 64 tasks
-//! that each do so. What is written to the cluster counts only once all three nodes have it. It needs `redis-server`; without it it
-//! says so and measures the rest. Nothing here is a test; nothing fails because a machine is slow.
+//! `cargo bench -p headcount --features redis --bench backends` measures all in one run: calls that are awaited one
+//! after the other, and 64 tasks that each do so. What is written to the cluster counts only once all three nodes have
+//! it. It needs `redis-server`; without it it says so and measures the rest. Nothing here is a test; nothing fails
+//! because a machine is slow.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 

@@ -1,7 +1,7 @@
 //! Colyseus' `LocalPresence`, in a Node process that runs a round whenever it is told to.
 //!
-//! The process lives through the whole comparison, so that its rounds alternate with ours and its engine stays warm. npm
-//! installs the pinned package below cargo's target directory, never into the source tree.
+//! The process lives through the whole comparison, so that its rounds alternate with ours and its engine stays warm.
+//! npm installs the pinned package below cargo's target directory, never into the source tree.
 
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::path::{Path, PathBuf};

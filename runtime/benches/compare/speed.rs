@@ -1,8 +1,9 @@
-//! Common operations, awaited one after the other: Colyseus' `LocalPresence` in Node beside ours, from 1, 2 and 8 threads.
+//! Common operations, awaited one after the other: Colyseus' `LocalPresence` in Node beside ours, from 1, 2 and 8
+//! threads.
 //!
-//! Both sides do the same: the same names and values, 4,096 of them in turn, a subscriber that hears each message. Rounds
-//! alternate between the sides, so that the machine's moods hit all, and are as long as it takes to be measured; the medians
-//! are told. Threads work each on keys of their own, or all on one key.
+//! Both sides do the same: the same names and values, 4,096 of them in turn, a subscriber that hears each message.
+//! Rounds alternate between the sides, so that the machine's moods hit all, and are as long as it takes to be measured;
+//! the medians are told. Threads work each on keys of their own, or all on one key.
 
 use std::cell::RefCell;
 use std::hint::black_box;

@@ -70,7 +70,10 @@ export class Node extends EventEmitter<NodeEvents> {
     });
   }
 
-  /** Resolves when the node listens and has asked its seeds once; [`ready`](Node.ready) then waits for the cluster's data. */
+  /**
+   * Resolves when the node listens and has asked its seeds once; [`ready`](Node.ready) then waits for the cluster's
+   * data.
+   */
   static async start(options: NodeOptions = {}): Promise<Node> {
     if (typeof options !== "object" || (options as unknown) === null) throw failure("BADOPTION", "options are an object, such as { seeds: [\"127.0.0.1:7947\"] }");
     const mail = new Mail();
@@ -123,7 +126,8 @@ export class Node extends EventEmitter<NodeEvents> {
   }
 
   /**
-   * Serves a name: what other nodes ask under it goes to the handler, and what that returns is their reply. Values are JSON. Resolves when every live node knows.
+   * Serves a name: what other nodes ask under it goes to the handler, and what that returns is their reply. Values are
+   * JSON. Resolves when every live node knows.
    */
   serve(name: string, handler: Handler): Promise<Ending> {
     return this.#serve(name, false, (value, from) => handler(JSON.parse(value as string), from));
@@ -175,7 +179,10 @@ export class Node extends EventEmitter<NodeEvents> {
     return all;
   }
 
-  /** Says goodbye to the cluster, so that what this node owned is gone everywhere at once. Resolves with how it went, in words; also when the node has ended before. */
+  /**
+   * Says goodbye to the cluster, so that what this node owned is gone everywhere at once. Resolves with how it went, in
+   * words; also when the node has ended before.
+   */
   leave(): Promise<string> {
     return (this.#leaving ??= this.#leave());
   }

@@ -49,7 +49,9 @@ export interface Others {
   end?: (error?: HeadcountError) => void;
 }
 
-/** A handle to the data and topics of a node. Every promise is rejected with an error whose `code` says what is wrong. */
+/**
+ * A handle to the data and topics of a node. Every promise is rejected with an error whose `code` says what is wrong.
+ */
 export class Presence<Value extends string | Buffer = string> {
   readonly #handle: number;
   readonly #mail: Mail;

@@ -1,14 +1,16 @@
 //! headcount inside a Node process: what the npm package `headcount` calls.
 //!
-//! The package's own code is in `lib/`. Here are only functions, which take numbers for nodes and handles: a method of a class costs Node four times as much as a function.
-//! What is known at once is returned. Everything else (answers that have to be waited for, messages, changes of members) goes into one queue, and JavaScript is woken once for
-//! all that is in it.
+//! The package's own code is in `lib/`. Here are only functions, which take numbers for nodes and handles: a method of
+//! a class costs Node four times as much as a function. What is known at once is returned. Everything else (answers
+//! that have to be waited for, messages, changes of members) goes into one queue, and JavaScript is woken once for all
+//! that is in it.
 //!
 //! - `data`: what JavaScript passes and gets; `table`: what each of its threads has
 //! - `mail`: the queue
 //! - `nodes`: starting, asking and ending nodes
 //! - `handles`: presences, by number; `commands`: what they are asked
-//! - `streams`: subscriptions, watches and tracked sessions; `rooms`: the sockets of this process; `emitters`: reaching sockets from outside
+//! - `streams`: subscriptions, watches and tracked sessions; `rooms`: the sockets of this process; `emitters`: reaching
+//!   sockets from outside
 //! - `requests`: questions from node to node
 
 mod commands;
@@ -64,7 +66,8 @@ pub fn begin(env: Env) -> napi::Result<u32> {
     Ok(copies)
 }
 
-/// Prints warnings, or what `HEADCOUNT_LOG` says, on stderr. A reader that stands still does not hold a node up: then lines are left out.
+/// Prints warnings, or what `HEADCOUNT_LOG` says, on stderr. A reader that stands still does not hold a node up: then
+/// lines are left out.
 fn log() {
     let level = std::env::var("HEADCOUNT_LOG").unwrap_or_else(|_| "warn".to_owned()).to_lowercase();
     let directives = if level == "off" || level.contains('=') { level } else { format!("warn,headcount={level}") };

@@ -1,7 +1,7 @@
 //! What JavaScript has to hear of, in one queue for each node.
 //!
-//! Only the first piece of news wakes JavaScript; what comes until it has emptied the queue comes along. An open queue keeps the process running, so that a node ends when its
-//! program ends it.
+//! Only the first piece of news wakes JavaScript; what comes until it has emptied the queue comes along. An open queue
+//! keeps the process running, so that a node ends when its program ends it.
 
 use std::sync::Arc;
 

@@ -39,7 +39,8 @@ fn with<R>(number: u32, ask: impl FnOnce(&Node) -> R) -> Result<R, Failure> {
     })
 }
 
-/// Starts a node and returns its number. `options` are settings as a TOML file has them. The answer for `call` comes when the node listens.
+/// Starts a node and returns its number. `options` are settings as a TOML file has them. The answer for `call` comes
+/// when the node listens.
 #[napi]
 pub fn start(options: String, wake: Wake, call: Address) -> Result<u32, Failure> {
     let config = Layers::new().text("options", &options).and_then(Layers::finish);

@@ -1,7 +1,8 @@
 //! What a thread of JavaScript has: nodes, handles, streams.
 //!
-//! A process that ends at once runs the destructors of its main thread when half of it is gone already, and one that needs the other half aborts. So these tables have none. When a
-//! worker thread ends, the module is told in time, and empties them.
+//! A process that ends at once runs the destructors of its main thread when half of it is gone already, and one that
+//! needs the other half aborts. So these tables have none. When a worker thread ends, the module is told in time, and
+//! empties them.
 
 use std::cell::RefCell;
 use std::mem::{ManuallyDrop, take};

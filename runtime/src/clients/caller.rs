@@ -1,8 +1,9 @@
 //! The client's side: sends requests to a node, and goes on at another one when that node dies.
 //!
-//! One task has the connection. A call that waits for the task belongs to its caller, and is given up at its deadline. Once the task has
-//! taken it, its bytes go out in the order of the calls. When the connection is lost, a call of which not every byte has left goes to the next
-//! node, before those that came later; of every other one nobody knows whether it was carried out, and its caller hears that.
+//! One task has the connection. A call that waits for the task belongs to its caller, and is given up at its deadline.
+//! Once the task has taken it, its bytes go out in the order of the calls. When the connection is lost, a call of which
+//! not every byte has left goes to the next node, before those that came later; of every other one nobody knows whether
+//! it was carried out, and its caller hears that.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -23,13 +24,15 @@ use crate::requests::envelope::{open, seal};
 /// Bytes that wait for the socket, beyond which no call is taken.
 const MAX_UNSENT_BYTES: usize = 1 << 20;
 
-/// The longest time for which a reply is waited for: what is longer is cut to it, so that no moment is beyond what a clock holds.
+/// The longest time for which a reply is waited for: what is longer is cut to it, so that no moment is beyond what a
+/// clock holds.
 const LONGEST_WAIT: Duration = Duration::from_hours(24 * 365);
 
 /// Sends requests to a cluster. The connection ends when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Caller {
-    /// Unbounded, because each call in it has a caller that waits. A bounded one would change their order when it is full.
+    /// Unbounded, because each call in it has a caller that waits. A bounded one would change their order when it is
+    /// full.
     calls: mpsc::UnboundedSender<Call>,
     standing: Arc<Mutex<Standing>>,
     /// Why there is no connection any more, where no other is made.

@@ -1,8 +1,9 @@
 //! One end of a connection between a client and a node: messages in both directions, on the framing of links.
 //!
-//! A message is a frame of the stream class. While there is nothing to say, a heartbeat goes out; when nothing comes for [`SILENCE`], the
-//! connection is over. All that is half read or half written is kept here, so [`Conversation::hear`] may be dropped at any time. Invariant: an
-//! end that does not read is not read from either, once [`Conversation::max_unsent`] bytes wait for it.
+//! A message is a frame of the stream class. While there is nothing to say, a heartbeat goes out; when nothing comes
+//! for [`SILENCE`], the connection is over. All that is half read or half written is kept here, so
+//! [`Conversation::hear`] may be dropped at any time. Invariant: an end that does not read is not read from either,
+//! once [`Conversation::max_unsent`] bytes wait for it.
 
 use std::io;
 use std::pin::Pin;

@@ -1,7 +1,7 @@
 //! What stands before the value of a client's request, and before that of its reply.
 //!
-//! Numbers of variants are their positions: append, never reorder. The value follows without a length, so that it is neither copied nor
-//! looked at.
+//! Numbers of variants are their positions: append, never reorder. The value follows without a length, so that it is
+//! neither copied nor looked at.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

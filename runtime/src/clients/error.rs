@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// Why a node has not done what a client asked for. [`may_have_been_carried_out`](Self::may_have_been_carried_out) says whether it is safe to
-/// ask again.
+/// Why a node has not done what a client asked for. [`may_have_been_carried_out`](Self::may_have_been_carried_out) says
+/// whether it is safe to ask again.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientError {
@@ -83,7 +83,8 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// Whether a node may have done it, or a part of it, or may do it yet. When not, it can be asked for again without being done twice.
+    /// Whether a node may have done it, or a part of it, or may do it yet. When not, it can be asked for again without
+    /// being done twice.
     pub fn may_have_been_carried_out(&self) -> bool {
         match self {
             Self::NoNode { .. }

@@ -1,8 +1,8 @@
 //! Clients: processes that ask a node for something without being one.
 //!
-//! A client has one connection to one node, and sends it numbered requests: a name, a deadline and a value. Each has one reply, a value or the
-//! reason why there is none. Which clients are let in is decided by the cluster's handshake; what a request does is the business of the part
-//! that its name belongs to, such as [`rooms`](crate::rooms).
+//! A client has one connection to one node, and sends it numbered requests: a name, a deadline and a value. Each has
+//! one reply, a value or the reason why there is none. Which clients are let in is decided by the cluster's handshake;
+//! what a request does is the business of the part that its name belongs to, such as [`rooms`](crate::rooms).
 //!
 //! # Layout
 //! - `conversation`: one end of a connection, the same for both sides; `envelope`: what travels before a value

@@ -8,16 +8,19 @@ use headcount_cluster::Key;
 use super::{Caller, ClientError, Then};
 use crate::rooms::Names;
 
-/// The name of such a request. Its value is a line, and that of its reply the text which the node's console would print.
+/// The name of such a request. Its value is a line, and that of its reply the text which the node's console would
+/// print.
 pub(super) const CONSOLE: &str = "console";
 
-/// The name of a request for lines that subscriptions of this connection have brought. It is replied to when there are any.
+/// The name of a request for lines that subscriptions of this connection have brought. It is replied to when there are
+/// any.
 pub(super) const MESSAGES: &str = "console.messages";
 
 /// How long a reply is waited for: a pop may wait for an element as long as it likes.
 const WITHIN: Duration = Duration::from_hours(24);
 
-/// The console of a running node, over a link: the same lines and the same answers as on the standard input of `headcount node`. It ends with that node.
+/// The console of a running node, over a link: the same lines and the same answers as on the standard input of
+/// `headcount node`. It ends with that node.
 ///
 /// ```no_run
 /// # async fn ask() -> Result<(), headcount::ClientError> {
@@ -52,7 +55,8 @@ impl RemoteConsole {
         Ok(String::from_utf8_lossy(&text).into_owned())
     }
 
-    /// Waits for messages of the topics that were subscribed to with [`ask`](Self::ask), and returns their lines. Dropping the future may lose some.
+    /// Waits for messages of the topics that were subscribed to with [`ask`](Self::ask), and returns their lines.
+    /// Dropping the future may lose some.
     ///
     /// # Errors
     /// [`ClientError::Ended`] with the node; [`ClientError::Refused`] where nothing is subscribed to.

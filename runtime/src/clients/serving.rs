@@ -1,8 +1,8 @@
 //! The node's side: answers the requests of clients.
 //!
-//! Each client has a task on the node's thread. A request is begun as soon as it is read, so requests of one client keep their order; their
-//! replies go out as they come. A client that sends more than it may hears so, one that does not read is not read from, and one that sends garbage
-//! is disconnected. So a client holds up nobody but itself.
+//! Each client has a task on the node's thread. A request is begun as soon as it is read, so requests of one client
+//! keep their order; their replies go out as they come. A client that sends more than it may hears so, one that does
+//! not read is not read from, and one that sends garbage is disconnected. So a client holds up nobody but itself.
 
 use std::sync::Arc;
 use std::time::Duration;

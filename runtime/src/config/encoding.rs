@@ -1,7 +1,7 @@
 //! The text of a configuration file, in the encodings that editors save.
 //!
-//! A byte-order mark says which encoding a file has, and without one it is UTF-8. A legacy code page has no mark, and a guess could change a
-//! name without a word; so everything else is refused.
+//! A byte-order mark says which encoding a file has, and without one it is UTF-8. A legacy code page has no mark, and a
+//! guess could change a name without a word; so everything else is refused.
 
 /// Decodes UTF-8, and UTF-16 that begins with a byte-order mark. `None` for other encodings.
 pub(super) fn decode(bytes: &[u8]) -> Option<String> {

@@ -1,6 +1,8 @@
-//! The keys of a cluster as they stand in a file, which is read again while the node runs: so a key is changed without a restart.
+//! The keys of a cluster as they stand in a file, which is read again while the node runs: so a key is changed without
+//! a restart.
 //!
-//! A file has one key a line; empty lines and those that begin with `#` say nothing. What cannot be read is told once, and the keys stay as they were.
+//! A file has one key a line; empty lines and those that begin with `#` say nothing. What cannot be read is told once,
+//! and the keys stay as they were.
 
 use std::sync::Weak;
 use std::time::Duration;

@@ -50,8 +50,8 @@ pub struct Config {
     pub name: Option<String>,
     /// The cluster's name, 1 to 64 bytes; nodes of different clusters refuse each other. Default `headcount`.
     pub cluster: String,
-    /// The keys that a process needs to take part, 1 to 8: the first seals what this node sends, and each opens what comes. Default: none, so that
-    /// everybody takes part who reaches this node.
+    /// The keys that a process needs to take part, 1 to 8: the first seals what this node sends, and each opens what
+    /// comes. Default: none, so that everybody takes part who reaches this node.
     pub keys: Vec<Key>,
     /// A file with the keys, one a line, in place of [`keys`](Self::keys). The node reads it again when it changes.
     pub keys_file: Option<String>,
@@ -65,8 +65,8 @@ pub struct Config {
     /// The `ip:port` at which the node answers HTTP: `/health`, `/ready`, `/metrics`, `/members` and `/stats`. It may
     /// be a range of ports too. Default: none.
     pub http: Option<String>,
-    /// What `/metrics`, `/members` and `/stats` are asked with, as `Authorization: Bearer`: at least 16 bytes. Needed where other machines reach
-    /// [`http`](Self::http).
+    /// What `/metrics`, `/members` and `/stats` are asked with, as `Authorization: Bearer`: at least 16 bytes. Needed
+    /// where other machines reach [`http`](Self::http).
     pub http_token: Option<String>,
     /// Where other nodes reach this one: an `ip:port`, or an address alone when the port is the one on which the node
     /// listens. Default: `listen`, which then must not be `0.0.0.0` or `[::]`.
@@ -87,13 +87,15 @@ pub struct Config {
     pub grace: Duration,
     /// What must hold for a key's home to carry commands out; the same on all nodes. Default [`HomeRequires::Any`].
     pub home_requires: HomeRequires,
-    /// The names of the nodes of which more than half must agree where `home_requires` is [`HomeRequires::Majority`]: an odd few that are always to run, at most
+    /// The names of the nodes of which more than half must agree where `home_requires` is [`HomeRequires::Majority`]:
+    /// an odd few that are always to run, at most
     /// 31. Default: none, so that all known nodes count.
     pub voters: Vec<String>,
     /// A Redis in place of a cluster; then only the name and `limits` of the other settings mean anything.
     pub redis: RedisConfig,
     /// Caps of the node's state and topics. `limits.grace` follows [`Config::grace`], `limits.gossip_interval`
-    /// [`Config::gossip_interval`], `limits.home_requires` [`Config::home_requires`], `limits.voters` [`Config::voters`].
+    /// [`Config::gossip_interval`], `limits.home_requires` [`Config::home_requires`], `limits.voters`
+    /// [`Config::voters`].
     pub limits: Limits,
 }
 
@@ -219,7 +221,8 @@ impl Config {
         Keyring::new(keys, self.key_mode).map(Some).map_err(wrong)
     }
 
-    /// What a cluster's nodes must have in common, or a majority would be counted, and silence judged, differently here and there.
+    /// What a cluster's nodes must have in common, or a majority would be counted, and silence judged, differently here
+    /// and there.
     fn alike(&self) -> BTreeMap<String, String> {
         let alike = [
             ("gossip_interval", format!("{:?}", self.gossip_interval)),
@@ -335,7 +338,8 @@ impl Config {
         set.into_iter().filter(|(_, idle)| *idle).map(|(key, _)| key).collect()
     }
 
-    /// How to reach the Redis at an address, whatever `backend` is: with the other settings of the Redis, but for those that say where it is and who asks.
+    /// How to reach the Redis at an address, whatever `backend` is: with the other settings of the Redis, but for those
+    /// that say where it is and who asks.
     ///
     /// # Errors
     /// [`ConfigError::BadValue`] for a setting that cannot work.

@@ -1,7 +1,7 @@
 //! Settings of a node over a Redis: where it is, and what to expect of it.
 //!
-//! They exist whether or not the crate was built with Redis, so that a file means the same everywhere. The address may hold a password, so
-//! neither [`Debug`] nor an error shows it.
+//! They exist whether or not the crate was built with Redis, so that a file means the same everywhere. The address may
+//! hold a password, so neither [`Debug`] nor an error shows it.
 
 use std::fmt;
 use std::time::Duration;
@@ -10,8 +10,9 @@ use std::time::Duration;
 #[derive(Clone, PartialEq)]
 #[non_exhaustive]
 pub struct RedisConfig {
-    /// The address, such as `redis://127.0.0.1:6379/0`; `None` is a cluster of nodes. The setting is called `backend`. [`DESCRIBED`] is the Redis that
-    /// the fields from `host` to `tls` describe, which mean nothing beside another address.
+    /// The address, such as `redis://127.0.0.1:6379/0`; `None` is a cluster of nodes. The setting is called `backend`.
+    /// [`DESCRIBED`] is the Redis that the fields from `host` to `tls` describe, which mean nothing beside another
+    /// address.
     pub url: Option<String>,
     /// Its host, by default 127.0.0.1.
     pub host: Option<String>,
@@ -21,7 +22,8 @@ pub struct RedisConfig {
     pub unix_socket: Option<String>,
     /// The number of the database. Default 0.
     pub database: Option<u16>,
-    /// The user to be there, as it is, without the escapes of an address. It counts beside an address that names none, too.
+    /// The user to be there, as it is, without the escapes of an address. It counts beside an address that names none,
+    /// too.
     pub user: Option<String>,
     /// The password, likewise.
     pub password: Option<String>,

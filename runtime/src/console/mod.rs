@@ -1,6 +1,7 @@
 //! What an operator asks a node: lines in Redis's words, and answers as `redis-cli --no-raw` prints them.
 //!
-//! The program has a console on its standard input, and any node answers the same lines over a link ([`RemoteConsole`](crate::RemoteConsole)).
+//! The program has a console on its standard input, and any node answers the same lines over a link
+//! ([`RemoteConsole`](crate::RemoteConsole)).
 //!
 //! - `line`: a line into words; `request`: words into what is asked
 //! - `reply`: an answer into text; `report`: `MEMBERS`, `STATS`, `HELP`

@@ -1,7 +1,7 @@
 //! A console over a link.
 //!
-//! An answer goes back at once. The lines that subscriptions bring wait until they are asked for, and while many wait, a subscription loses messages by its own
-//! policy and says so.
+//! An answer goes back at once. The lines that subscriptions bring wait until they are asked for, and while many wait,
+//! a subscription loses messages by its own policy and says so.
 
 use bytes::Bytes;
 use tokio::sync::{Mutex, mpsc};

@@ -39,7 +39,8 @@ pub(crate) fn tell(node: Node) -> JoinSet<()> {
 /// Which metric of which member.
 type Told = BTreeSet<(&'static str, String)>;
 
-/// Returns what was told of members. What was told before and has no value any more becomes "not a number", because a facade cannot forget.
+/// Returns what was told of members. What was told before and has no value any more becomes "not a number", because a
+/// facade cannot forget.
 fn tell_once(node: &Node, me: &str, before: &Told) -> Told {
     let mut told = Told::new();
     for Figure { name, is_counter, values, .. } in super::of(node) {

@@ -1,7 +1,7 @@
 //! The figures of a node for its operators' graphs and alerts.
 //!
-//! `/metrics` and the `metrics` facade show them under the same names. Names follow Prometheus' conventions: the unit stands in the name, and what only grows ends in `_total`.
-//! A name that was released stays.
+//! `/metrics` and the `metrics` facade show them under the same names. Names follow Prometheus' conventions: the unit
+//! stands in the name, and what only grows ends in `_total`. A name that was released stays.
 
 #[cfg(feature = "metrics")]
 pub(crate) mod facade;

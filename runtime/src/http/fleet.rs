@@ -1,7 +1,7 @@
 //! The facts of all nodes, from one of them.
 //!
-//! Each node answers the others as it answers HTTP, whether or not it has an address for that: over the links of the cluster, and with what is asked for as
-//! the request.
+//! Each node answers the others as it answers HTTP, whether or not it has an address for that: over the links of the
+//! cluster, and with what is asked for as the request.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +30,8 @@ pub(super) enum Told {
     Error(String),
 }
 
-/// Answers other nodes until what is returned is dropped. On this thread, because an answer takes less time than to hand it over.
+/// Answers other nodes until what is returned is dropped. On this thread, because an answer takes less time than to
+/// hand it over.
 pub(crate) fn answer_others(node: Node, exchange: Arc<Exchange>) -> JoinSet<()> {
     let mut task = JoinSet::new();
     task.spawn_local(async move {

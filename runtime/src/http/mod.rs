@@ -1,7 +1,7 @@
 //! What a node tells over HTTP: to probes, to Prometheus, and to people with `curl`.
 //!
-//! The node's own thread answers, so `/health` says that it still does its work. A connection has one request and a few seconds, and there are few at a time, so that
-//! nobody can hold the node up from here.
+//! The node's own thread answers, so `/health` says that it still does its work. A connection has one request and a few
+//! seconds, and there are few at a time, so that nobody can hold the node up from here.
 //!
 //! - `metrics`: the figures in Prometheus' format
 //! - `facts`: what a node tells of itself, as JSON; `fleet`: the same of all nodes
@@ -157,7 +157,8 @@ impl Desk {
     }
 }
 
-/// A foreign web page can give its own name this machine's address, and then read what a browser here may read. It cannot change the name.
+/// A foreign web page can give its own name this machine's address, and then read what a browser here may read. It
+/// cannot change the name.
 fn is_this_machine(host: &HeaderValue) -> bool {
     let Ok(authority) = Authority::try_from(host.as_bytes()) else { return false };
     let name = authority.host().trim_matches(['[', ']']);

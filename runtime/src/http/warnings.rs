@@ -17,7 +17,8 @@ const MOST: usize = 200;
 /// One for the process, as its log is.
 static KEPT: Mutex<VecDeque<Kept>> = Mutex::new(VecDeque::new());
 
-/// Keeps the last warnings of headcount for the pages of this process's nodes. The program `headcount` has it; a game server adds it to its own subscriber:
+/// Keeps the last warnings of headcount for the pages of this process's nodes. The program `headcount` has it; a game
+/// server adds it to its own subscriber:
 ///
 /// ```
 /// use tracing_subscriber::layer::SubscriberExt as _;

@@ -18,7 +18,8 @@ impl Node {
         others.into_iter().map(details).collect()
     }
 
-    /// The nodes that were given up for their silence and may come back. Until then, or for a day, they count towards a majority of all nodes.
+    /// The nodes that were given up for their silence and may come back. Until then, or for a day, they count towards a
+    /// majority of all nodes.
     pub fn given_up(&self) -> Vec<NodeId> {
         self.shared.read(|state, _| state.given_up())
     }
@@ -35,7 +36,8 @@ impl Node {
         self.shared.read(|state, _| state.busiest(most))
     }
 
-    /// Writes off a node that will not come back: it counts towards no majority any more. Every linked node hears of it; nodes of the first release go on counting it.
+    /// Writes off a node that will not come back: it counts towards no majority any more. Every linked node hears of
+    /// it; nodes of the first release go on counting it.
     ///
     /// # Errors
     /// [`ForgetError`]; nothing has changed.

@@ -44,7 +44,8 @@ pub(crate) trait Carrier: Send + Sync {
     /// The other nodes that serve the name of a topic.
     fn nodes(&self, topic: &[u8]) -> Vec<NodeId>;
 
-    /// Sends a request, given in parts, to other nodes. Of each it says how to know that it is lost, or why it is not on its way.
+    /// Sends a request, given in parts, to other nodes. Of each it says how to know that it is lost, or why it is not
+    /// on its way.
     fn ask(
         &self,
         to: &To,

@@ -1,7 +1,7 @@
 //! What travels before the value of a request and of a reply, and the topics that both travel on.
 //!
-//! The topic says what an envelope is, and a new form of it would have a new topic. Numbers of variants are their positions: append,
-//! never reorder. The value follows without a length, so that it is neither copied nor looked at.
+//! The topic says what an envelope is, and a new form of it would have a new topic. Numbers of variants are their
+//! positions: append, never reorder. The value follows without a length, so that it is neither copied nor looked at.
 
 use bytes::Bytes;
 use headcount_cluster::codec::{self, CodecError};

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use headcount_cluster::NodeId;
 
-/// Why a request has no reply. [`may_have_been_carried_out`](Self::may_have_been_carried_out) says whether it is safe to send it again.
+/// Why a request has no reply. [`may_have_been_carried_out`](Self::may_have_been_carried_out) says whether it is safe
+/// to send it again.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RequestError {
@@ -136,7 +137,8 @@ pub enum RequestError {
 }
 
 impl RequestError {
-    /// Whether a handler may have run, or may run yet. When not, the request can be sent again without being carried out twice.
+    /// Whether a handler may have run, or may run yet. When not, the request can be sent again without being carried
+    /// out twice.
     pub fn may_have_been_carried_out(&self) -> bool {
         match self {
             Self::UnknownNode { .. }

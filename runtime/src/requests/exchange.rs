@@ -1,8 +1,9 @@
 //! One node's side of all requests: those that it has asked, and the names that it serves.
 //!
-//! What arrives is handed on at once and in order, on the node's thread: a reply to the task that waits for it, a request to the receiver of
-//! its name. A receiver has to be quick, because the node waits for it; it is called without any lock held, so it may ask and reply. A
-//! request of this node to itself does not travel: its receiver is called on the asking thread.
+//! What arrives is handed on at once and in order, on the node's thread: a reply to the task that waits for it, a
+//! request to the receiver of its name. A receiver has to be quick, because the node waits for it; it is called without
+//! any lock held, so it may ask and reply. A request of this node to itself does not travel: its receiver is called on
+//! the asking thread.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -91,8 +92,8 @@ impl Exchange {
         Ok(Asking { exchange: Arc::clone(self), number, within, nodes, replies })
     }
 
-    /// Sends other nodes a message that wants no reply, in order with this node's requests. Its value is given in parts. A node without a
-    /// link, or that does not keep up, does not get it; drops are counted.
+    /// Sends other nodes a message that wants no reply, in order with this node's requests. Its value is given in
+    /// parts. A node without a link, or that does not keep up, does not get it; drops are counted.
     pub(crate) fn tell(&self, to: &To, name: &str, value: &[&[u8]]) {
         if matches!(to, To::Nodes(nodes) if nodes.is_empty()) {
             return;

@@ -1,8 +1,8 @@
 //! Runs a handler of a user for each request of a name.
 //!
-//! One task calls the handler in the order in which requests have arrived, and each future that the handler returns has a task of its own.
-//! All of them run on the runtime on which the name was served, so that a user's code never runs on the node's thread. Requests that wait for
-//! the first task count as handled: one cap bounds the queue and the tasks.
+//! One task calls the handler in the order in which requests have arrived, and each future that the handler returns has
+//! a task of its own. All of them run on the runtime on which the name was served, so that a user's code never runs on
+//! the node's thread. Requests that wait for the first task count as handled: one cap bounds the queue and the tasks.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;

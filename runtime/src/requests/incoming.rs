@@ -1,6 +1,7 @@
 //! A request that has arrived, and the reply that it is owed.
 //!
-//! Invariant: every request that wants a reply gets one result. A reply that is dropped instead of given says that the handler failed.
+//! Invariant: every request that wants a reply gets one result. A reply that is dropped instead of given says that the
+//! handler failed.
 
 use std::sync::Arc;
 

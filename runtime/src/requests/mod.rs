@@ -1,15 +1,18 @@
 //! Requests between nodes: a question to one node or to all that serve a name, and a reply from each.
 //!
-//! [`Requests`], from [`Node::requests`](crate::Node::requests), asks and serves. Requests travel as the messages of topics do: in order for
-//! each sender, bounded, and after everything that the sender wrote before. So a handler reads what the asking node wrote, and the asking
-//! node reads what the handler wrote. This module decides which replies are awaited and when a node is given up. The presence decides how
-//! bytes reach a node.
+//! [`Requests`], from [`Node::requests`](crate::Node::requests), asks and serves. Requests travel as the messages of
+//! topics do: in order for each sender, bounded, and after everything that the sender wrote before. So a handler reads
+//! what the asking node wrote, and the asking node reads what the handler wrote. This module decides which replies are
+//! awaited and when a node is given up. The presence decides how bytes reach a node.
 //!
-//! Invariant: each node that is asked has one result: a reply, or an error that says whether the request may have been carried out.
+//! Invariant: each node that is asked has one result: a reply, or an error that says whether the request may have been
+//! carried out.
 //!
 //! # Layout
-//! - `exchange`: one node's side of all requests; `carrier`: all that it needs of the other nodes, and `links`, how a cluster gives it
-//! - `open`: the requests that wait for replies, a plain value; `asking`: one of them; `replies`: its replies, as a stream
+//! - `exchange`: one node's side of all requests; `carrier`: all that it needs of the other nodes, and `links`, how a
+//!   cluster gives it
+//! - `open`: the requests that wait for replies, a plain value; `asking`: one of them; `replies`: its replies, as a
+//!   stream
 //! - `serving`: a name that is served; `handler`: runs a user's handler; `incoming`: a request that has arrived
 //! - `envelope`: what travels before a value; `error`: why there is no reply
 
@@ -79,9 +82,9 @@ const WITHIN: Duration = Duration::from_secs(5);
 /// # }
 /// ```
 ///
-/// Both sides have to mean the same type, which a value does not say: so no `serde_json::Value`, no `flatten` and no `untagged`, and `&4_u64` where a
-/// `u64` is expected, since `&4` is an `i32`. Most mistakes are a [`RequestError::NotUnderstood`]. A handler whose work can fail replies with a
-/// `Result`.
+/// Both sides have to mean the same type, which a value does not say: so no `serde_json::Value`, no `flatten` and no
+/// `untagged`, and `&4_u64` where a `u64` is expected, since `&4` is an `i32`. Most mistakes are a
+/// [`RequestError::NotUnderstood`]. A handler whose work can fail replies with a `Result`.
 #[derive(Debug, Clone)]
 pub struct Requests {
     exchange: Arc<Exchange>,
@@ -116,12 +119,14 @@ impl Requests {
         self.exchange.nodes(name)
     }
 
-    /// Serves a name on this node until the [`Serving`] is dropped. Returns when every live node knows (a wait of at most
-    /// [`subscribe_wait`](crate::Limits::subscribe_wait)), so that a request from anywhere after that finds the handler.
+    /// Serves a name on this node until the [`Serving`] is dropped. Returns when every live node knows (a wait of at
+    /// most [`subscribe_wait`](crate::Limits::subscribe_wait)), so that a request from anywhere after that finds the
+    /// handler.
     ///
-    /// The handler is called in the order in which the requests of a node arrived. The future that it returns runs in a task of its own, on
-    /// the runtime on which this was called. At most [`max_handled_requests`](crate::Limits::max_handled_requests) of the name are handled at a
-    /// time; beyond that the asking node gets [`RequestError::Busy`]. A handler that panics costs only its own request. It goes on when the
+    /// The handler is called in the order in which the requests of a node arrived. The future that it returns runs in a
+    /// task of its own, on the runtime on which this was called. At most
+    /// [`max_handled_requests`](crate::Limits::max_handled_requests) of the name are handled at a time; beyond that the
+    /// asking node gets [`RequestError::Busy`]. A handler that panics costs only its own request. It goes on when the
     /// asking node gives the request up. A request that waits for its turn past its deadline is not started.
     ///
     /// # Errors
@@ -235,8 +240,8 @@ impl Requests {
         self.send(To::All, name, value.into(), as_it_is)
     }
 
-    /// Asks these nodes, whether they serve the name or not: one that does not has an error as its result. The request is sent when this
-    /// returns.
+    /// Asks these nodes, whether they serve the name or not: one that does not has an error as its result. The request
+    /// is sent when this returns.
     ///
     /// # Errors
     /// [`RequestError`] when it was sent to no node at all. That of a single node is its result in the stream.

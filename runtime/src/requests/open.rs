@@ -1,7 +1,7 @@
 //! The requests of one node that wait for replies.
 //!
-//! A plain value: what other nodes send goes in, and results come out, each into the queue of its request. Invariant: a queue gets one result
-//! for each node that was asked, unless the request is given up, and ends after the last.
+//! A plain value: what other nodes send goes in, and results come out, each into the queue of its request. Invariant: a
+//! queue gets one result for each node that was asked, unless the request is given up, and ends after the last.
 
 use std::collections::BTreeMap;
 

@@ -13,8 +13,9 @@ use tokio::time::{Sleep, sleep};
 use super::RequestError;
 use super::asking::Asking;
 
-/// Replies as they come: a stream with one result for each node that was asked, which ends after the last. A node that does not reply has
-/// its error at the deadline, or as soon as it is lost. Dropping the stream gives up what has not come; handlers go on.
+/// Replies as they come: a stream with one result for each node that was asked, which ends after the last. A node that
+/// does not reply has its error at the deadline, or as soon as it is lost. Dropping the stream gives up what has not
+/// come; handlers go on.
 #[must_use = "dropping it gives the request up"]
 pub struct Replies<R> {
     asking: Asking,

@@ -1,8 +1,9 @@
 //! What sockets reply to a packet.
 //!
-//! Each reply travels by itself as soon as it is there, and a node says when no more will come of its sockets: when each has replied, has
-//! dropped the packet, or is gone. The asking node knows from that, and from the loss of a node, when all is said. Replies travel under a name of
-//! their own and are taken as they arrive: in the queue of orders the node's last word would overtake them.
+//! Each reply travels by itself as soon as it is there, and a node says when no more will come of its sockets: when
+//! each has replied, has dropped the packet, or is gone. The asking node knows from that, and from the loss of a node,
+//! when all is said. Replies travel under a name of their own and are taken as they arrive: in the queue of orders the
+//! node's last word would overtake them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,7 +19,8 @@ use super::namespace::Namespace;
 use crate::requests::carrier::To;
 use crate::requests::{Exchange, Heard, Incoming, Owed, Replies, ServeError, Serving, envelope};
 
-/// The replies that one packet is still to get from this node's sockets. The last handle to it that is dropped says that there are no more.
+/// The replies that one packet is still to get from this node's sockets. The last handle to it that is dropped says
+/// that there are no more.
 pub(super) struct Round {
     pub(super) namespace: Arc<Namespace>,
     /// The node that waits; `None` for this one.
@@ -106,7 +108,8 @@ impl OpenRounds {
     }
 }
 
-/// The replies to a packet, as they come. The stream ends when every socket that was asked has replied or is gone, or at the deadline.
+/// The replies to a packet, as they come. The stream ends when every socket that was asked has replied or is gone, or
+/// at the deadline.
 #[must_use = "replies that nobody waits for are dropped"]
 pub struct Acks {
     pub(super) namespace: Arc<Namespace>,
@@ -124,7 +127,8 @@ impl Acks {
         self.expected
     }
 
-    /// The nodes of which not all is said: not yet, or not at all once the stream has ended, because they died or the deadline came first.
+    /// The nodes of which not all is said: not yet, or not at all once the stream has ended, because they died or the
+    /// deadline came first.
     pub fn missing(&self) -> impl Iterator<Item = &NodeId> {
         self.nodes.missing()
     }

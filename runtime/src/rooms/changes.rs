@@ -1,6 +1,7 @@
 //! Which rooms come and go, and which sockets join and leave them.
 //!
-//! The stream keeps what it has told, so that a reader which was too slow for the watch below gets the difference and never a gap.
+//! The stream keeps what it has told, so that a reader which was too slow for the watch below gets the difference and
+//! never a gap.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;

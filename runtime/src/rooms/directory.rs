@@ -78,7 +78,8 @@ impl Directory {
         session.write(&self.keys, id, Change::Row(value))
     }
 
-    /// Refuses rooms whose names are too long for a key, before anything of a join can be seen elsewhere. Over a Redis nothing is, before all is checked.
+    /// Refuses rooms whose names are too long for a key, before anything of a join can be seen elsewhere. Over a Redis
+    /// nothing is, before all is checked.
     #[cfg_attr(not(feature = "redis"), allow(irrefutable_let_patterns))]
     pub(super) fn check_rooms(&self, rooms: &[String]) -> Result<(), Error> {
         let Store::Cluster(presence) = &self.store else { return Ok(()) };
@@ -112,8 +113,8 @@ impl Directory {
 
     // ---- answers
 
-    /// Where an order about chosen sockets goes: in a cluster to those of these nodes that have one, over a Redis to all, because asking it
-    /// would take as long as telling them.
+    /// Where an order about chosen sockets goes: in a cluster to those of these nodes that have one, over a Redis to
+    /// all, because asking it would take as long as telling them.
     pub(super) fn recipients(&self, choice: &Choice, servers: Vec<NodeId>) -> Result<To, Error> {
         match &self.store {
             Store::Cluster(presence) => self.nodes_with(presence, choice, servers).map(To::Nodes),

@@ -17,8 +17,8 @@ use crate::requests::envelope;
 /// How long a call may take unless [`Emitter::within`] says otherwise.
 const WITHIN: Duration = Duration::from_secs(5);
 
-/// Sends packets to sockets from a process that is no node: a web backend, a job, a shell. It has one connection to one node, and no copy of the
-/// data.
+/// Sends packets to sockets from a process that is no node: a web backend, a job, a shell. It has one connection to one
+/// node, and no copy of the data.
 ///
 /// ```
 /// use headcount::{Emitter, Node, SocketEvent};
@@ -39,11 +39,13 @@ const WITHIN: Duration = Duration::from_secs(5);
 /// # }
 /// ```
 ///
-/// A call returns when every node that has a chosen socket has carried it out. Calls of one emitter are carried out in their order. A call whose future
-/// is dropped may be carried out or not. Clones share the connection, which ends with the last of them.
+/// A call returns when every node that has a chosen socket has carried it out. Calls of one emitter are carried out in
+/// their order. A call whose future is dropped may be carried out or not. Clones share the connection, which ends with
+/// the last of them.
 ///
-/// When the node dies, calls wait for the next one until their deadline. Of a call that the dead node may have got, nobody knows whether it was carried
-/// out: it fails, and [`ClientError::may_have_been_carried_out`] tells it from one that can be sent again safely.
+/// When the node dies, calls wait for the next one until their deadline. Of a call that the dead node may have got,
+/// nobody knows whether it was carried out: it fails, and [`ClientError::may_have_been_carried_out`] tells it from one
+/// that can be sent again safely.
 #[derive(Clone)]
 pub struct Emitter {
     caller: Arc<Caller>,
@@ -58,7 +60,8 @@ impl Emitter {
     pub const RESERVED_EVENTS: [&str; 6] =
         ["connect", "connect_error", "disconnect", "disconnecting", "newListener", "removeListener"];
 
-    /// Connects to the first of these nodes that answers, given as `host:port`, in the cluster `headcount`. The namespace is `"/"`.
+    /// Connects to the first of these nodes that answers, given as `host:port`, in the cluster `headcount`. The
+    /// namespace is `"/"`.
     ///
     /// # Errors
     /// [`ClientError::NoNode`], which says what went wrong at each address.

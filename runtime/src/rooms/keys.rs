@@ -7,11 +7,13 @@
 //! | `s<socket>` | `<key>#<socket>` | the set of the rooms that it has joined |
 //! | `n` | none | a set: each room that a node has a socket in, behind that node's name; an empty room stands for any socket |
 //!
-//! Over a Redis the sets are those of socket.io-redis, and `<key>` is its option of that name, with the namespace behind it unless that is `/`.
-//! There the sets of rooms and of sockets have names in common, so a room that has a socket's id as a name has no set of its own.
+//! Over a Redis the sets are those of socket.io-redis, and `<key>` is its option of that name, with the namespace
+//! behind it unless that is `/`. There the sets of rooms and of sockets have names in common, so a room that has a
+//! socket's id as a name has no set of its own.
 //!
-//! All but the last belong to the sockets' sessions, the last to the node. So a disconnected socket's rows go in one step, and a dead node's
-//! are hidden or swept. A socket is also in the room that has its id as a name, which needs no row.
+//! All but the last belong to the sockets' sessions, the last to the node. So a disconnected socket's rows go in one
+//! step, and a dead node's are hidden or swept. A socket is also in the room that has its id as a name, which needs no
+//! row.
 
 use futures::future::{try_join, try_join_all};
 use headcount_presence::{Error, Presence};
@@ -19,7 +21,8 @@ use headcount_presence::{Error, Presence};
 /// What the keys of all namespaces begin with in a cluster.
 const PREFIX: &str = "headcount:rooms:";
 
-/// What stands before `<key>` in the name of the only hash that socket.io-redis does not have. The number is the version of its values.
+/// What stands before `<key>` in the name of the only hash that socket.io-redis does not have. The number is the
+/// version of its values.
 #[cfg(feature = "redis")]
 const SOCKETS: &str = "headcount:sockets:1:";
 

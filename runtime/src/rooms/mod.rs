@@ -1,9 +1,10 @@
 //! Rooms: sockets of all nodes, grouped by name, and packets to them.
 //!
-//! A socket is a connected client: a WebSocket, a player. It lives on one node, joins rooms, and gets the packets that any node sends to
-//! them. Which socket is in which room stands in rows of its session, so every node answers questions about all sockets from its own
-//! replica, and a dead node's sockets are gone everywhere. A packet goes once to each node that has a chosen socket, and to no other. Over a
-//! Redis the same rows stand there, and a packet goes to all nodes.
+//! A socket is a connected client: a WebSocket, a player. It lives on one node, joins rooms, and gets the packets that
+//! any node sends to them. Which socket is in which room stands in rows of its session, so every node answers questions
+//! about all sockets from its own replica, and a dead node's sockets are gone everywhere. A packet goes once to each
+//! node that has a chosen socket, and to no other. Over a Redis the same rows stand there, and a packet goes to all
+//! nodes.
 //!
 //! # Layout
 //! - `selection`: which sockets are meant, and what is done with them; `socket`: a connected client's end
@@ -94,7 +95,8 @@ pub struct SocketInfo {
     pub rooms: Vec<String>,
 }
 
-/// Why rooms cannot do something. The state is unchanged, except with [`NotAll`](Self::NotAll), and over a Redis that does not answer.
+/// Why rooms cannot do something. The state is unchanged, except with [`NotAll`](Self::NotAll), and over a Redis that
+/// does not answer.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RoomsError {
@@ -144,8 +146,8 @@ impl Rooms {
         Self { namespace }
     }
 
-    /// Connects a client to this node, with something to be known of it, such as a name to show. It is in no room yet but the one that has its
-    /// id as a name.
+    /// Connects a client to this node, with something to be known of it, such as a name to show. It is in no room yet
+    /// but the one that has its id as a name.
     ///
     /// # Errors
     /// [`RoomsError::SocketExists`], [`RoomsError::BadName`], [`RoomsError::Presence`].
@@ -209,7 +211,8 @@ impl Rooms {
         self.namespace.directory.size(room.as_ref()).await
     }
 
-    /// Follows which rooms come and go, and which sockets join and leave them, on all nodes. It begins with what is there.
+    /// Follows which rooms come and go, and which sockets join and leave them, on all nodes. It begins with what is
+    /// there.
     ///
     /// # Errors
     /// [`Error::TooMany`] watches, [`Error::Closed`]; [`Error::Backend`] over a Redis, which cannot be watched.
@@ -222,8 +225,8 @@ impl Rooms {
         self.namespace.exchange.others(&self.namespace.topic).len() + 1
     }
 
-    /// Sends something to the servers of this namespace instead of their clients: to the handlers that other nodes have given to
-    /// [`on_server_side`](Self::on_server_side). Drop the replies when you do not need them.
+    /// Sends something to the servers of this namespace instead of their clients: to the handlers that other nodes have
+    /// given to [`on_server_side`](Self::on_server_side). Drop the replies when you do not need them.
     ///
     /// # Errors
     /// [`RequestError`] when it was sent to no node at all.

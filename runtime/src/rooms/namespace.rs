@@ -1,8 +1,8 @@
 //! One node's part in a namespace: its own sockets, and what other nodes want of them.
 //!
-//! Orders of other nodes arrive on the node's thread and wait in a bounded queue for a task on the runtime that opened the namespace, so that
-//! a room of many thousand sockets holds up no link. Each namespace has a queue of its own. When one overflows, orders are dropped, and all
-//! its sockets hear of a gap.
+//! Orders of other nodes arrive on the node's thread and wait in a bounded queue for a task on the runtime that opened
+//! the namespace, so that a room of many thousand sockets holds up no link. Each namespace has a queue of its own. When
+//! one overflows, orders are dropped, and all its sockets hear of a gap.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,7 +1,7 @@
 //! What nodes tell each other about the sockets of a namespace.
 //!
-//! An order is its encoding and, for packets, the payload behind it, which is neither copied nor looked at. Numbers of variants are their
-//! positions: append, never reorder.
+//! An order is its encoding and, for packets, the payload behind it, which is neither copied nor looked at. Numbers of
+//! variants are their positions: append, never reorder.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,8 @@
 //! What clients of this node do with rooms.
 //!
-//! A client sends an order as nodes send it to each other. This node checks it, chooses the nodes that have such sockets, and asks each of them, itself
-//! included, to carry it out. So it need not have opened the namespace, and the client's reply says that every chosen node has done it.
+//! A client sends an order as nodes send it to each other. This node checks it, chooses the nodes that have such
+//! sockets, and asks each of them, itself included, to carry it out. So it need not have opened the namespace, and the
+//! client's reply says that every chosen node has done it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +45,8 @@ impl Relay {
     /// The request that carries a message for a topic, behind the topic.
     pub(crate) const PUBLISH: &str = "publish";
 
-    /// The request that any one node carries out which serves a name, behind that name. The reply is whether there is one.
+    /// The request that any one node carries out which serves a name, behind that name. The reply is whether there is
+    /// one.
     pub(crate) const ASK: &str = "ask";
 
     /// The request for the number of the sockets of a [`Choice`], behind the name of the namespace.

@@ -12,10 +12,11 @@ use super::order::{Choice, Order};
 use super::{Acks, Names, Rooms, RoomsError, SocketInfo};
 use crate::requests::carrier::To;
 
-/// Sockets, on any node: those that [`Rooms`], a [`Socket`](super::Socket) or an [`Emitter`](super::Emitter) has chosen. A socket in several
-/// chosen rooms is chosen once.
+/// Sockets, on any node: those that [`Rooms`], a [`Socket`](super::Socket) or an [`Emitter`](super::Emitter) has
+/// chosen. A socket in several chosen rooms is chosen once.
 ///
-/// A selection reaches the sockets that this node, or the emitter's, has heard of. A socket that has just joined on another node may not be among them yet.
+/// A selection reaches the sockets that this node, or the emitter's, has heard of. A socket that has just joined on
+/// another node may not be among them yet.
 #[derive(Clone)]
 #[must_use = "nothing happens before something is sent or asked"]
 pub struct Selection<By = Rooms> {
@@ -44,15 +45,16 @@ impl<By> Selection<By> {
         self
     }
 
-    /// For packets that are worthless when they are late, such as positions: a socket that has others waiting does not get them, and does not
-    /// hear of a gap.
+    /// For packets that are worthless when they are late, such as positions: a socket that has others waiting does not
+    /// get them, and does not hear of a gap.
     pub fn volatile(mut self) -> Self {
         self.volatile = true;
         self
     }
 }
 
-#[allow(clippy::unused_async)] // all that concerns other nodes is a future, so that it may wait without a change of the API
+// All that concerns other nodes is a future, so that it may wait without a change of the API.
+#[allow(clippy::unused_async)]
 impl Selection {
     /// All but the sender.
     pub(super) fn sent_by(mut self, socket: &str) -> Self {
@@ -66,7 +68,8 @@ impl Selection {
         self
     }
 
-    /// Sends them a packet: to those of this node at once, and once to each node that has others. Packets of one sender arrive in their order.
+    /// Sends them a packet: to those of this node at once, and once to each node that has others. Packets of one sender
+    /// arrive in their order.
     ///
     /// # Errors
     /// [`Error::TooLarge`], [`Error::Closed`]; no socket gets it.
@@ -107,7 +110,8 @@ impl Selection {
         Ok(())
     }
 
-    /// Sends them a packet and waits for what each replies with [`Packet::reply`](super::Packet::reply), at most for `within`.
+    /// Sends them a packet and waits for what each replies with [`Packet::reply`](super::Packet::reply), at most for
+    /// `within`.
     ///
     /// # Errors
     /// [`RoomsError::Presence`] when the packet is too large, [`RoomsError::Request`]; no socket gets it.

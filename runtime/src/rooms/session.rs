@@ -1,8 +1,9 @@
 //! Who owns a socket's rows, and how they are written.
 //!
-//! The rooms that a socket is in change here under a lock. In a cluster the rows change under the same lock. A Redis answers over the network, so
-//! there a task for each socket writes them in the order in which they changed, and who changed them waits without the lock. The rows go when
-//! the session is dropped, which that task does after its last write.
+//! The rooms that a socket is in change here under a lock. In a cluster the rows change under the same lock. A Redis
+//! answers over the network, so there a task for each socket writes them in the order in which they changed, and who
+//! changed them waits without the lock. The rows go when the session is dropped, which that task does after its last
+//! write.
 
 #[cfg(feature = "redis")]
 use std::sync::Arc;

@@ -14,10 +14,11 @@ use super::namespace::Namespace;
 use super::sockets::Seat;
 use super::{Names, Rooms, RoomsError, Selection};
 
-/// A connected client: a stream of what is sent to it. Dropping it disconnects it, and takes it out of every room on every node.
+/// A connected client: a stream of what is sent to it. Dropping it disconnects it, and takes it out of every room on
+/// every node.
 ///
-/// At most [`subscriber_queue`](crate::Limits::subscriber_queue) packets wait for it. A slower client loses the oldest, and
-/// [`SocketEvent::Gap`] says how many; no other client and no node waits for it.
+/// At most [`subscriber_queue`](crate::Limits::subscriber_queue) packets wait for it. A slower client loses the oldest,
+/// and [`SocketEvent::Gap`] says how many; no other client and no node waits for it.
 #[must_use = "a socket is disconnected when this is dropped"]
 pub struct Socket {
     namespace: Arc<Namespace>,
@@ -31,7 +32,8 @@ pub struct Socket {
 pub enum SocketEvent {
     /// A packet.
     Packet(Packet),
-    /// Packets are missing here, because this socket was slow, or because a connection to another node or to the Redis was lost.
+    /// Packets are missing here, because this socket was slow, or because a connection to another node or to the Redis
+    /// was lost.
     Gap {
         /// How many; zero when that cannot be known, because the connection was lost.
         missed: u64,
@@ -106,7 +108,8 @@ impl Socket {
         &self.id
     }
 
-    /// The next event; `None` when the socket has been disconnected or the node has ended. Safe to cancel: no event is lost.
+    /// The next event; `None` when the socket has been disconnected or the node has ended. Safe to cancel: no event is
+    /// lost.
     pub async fn recv(&mut self) -> Option<SocketEvent> {
         self.next().await
     }

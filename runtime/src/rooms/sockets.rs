@@ -58,8 +58,8 @@ impl Sockets {
         Some(self.entries.len() == 1)
     }
 
-    /// Takes the socket with this mailbox out: another may have its id by now. Returns it, and the rooms that have no socket of this node
-    /// any more.
+    /// Takes the socket with this mailbox out: another may have its id by now. Returns it, and the rooms that have no
+    /// socket of this node any more.
     pub(super) fn remove(&mut self, id: &str, mailbox: &Arc<Mailbox<SocketEvent>>) -> Option<(Seat, Vec<Arc<str>>)> {
         let number = *self.by_id.get(id)?;
         if !Arc::ptr_eq(&self.entries.get(&number)?.seat.mailbox, mailbox) {
@@ -75,7 +75,8 @@ impl Sockets {
         self.entries.is_empty()
     }
 
-    /// Puts a socket into rooms. Returns those that had no socket of this node before; `None` when there is no such socket.
+    /// Puts a socket into rooms. Returns those that had no socket of this node before; `None` when there is no such
+    /// socket.
     pub(super) fn join(&mut self, id: &str, rooms: &[String]) -> Option<Vec<Arc<str>>> {
         let number = *self.by_id.get(id)?;
         let entry = self.entries.get_mut(&number)?;
@@ -93,7 +94,8 @@ impl Sockets {
         Some(new)
     }
 
-    /// Takes a socket out of rooms. Returns those that have no socket of this node any more; `None` when there is no such socket.
+    /// Takes a socket out of rooms. Returns those that have no socket of this node any more; `None` when there is no
+    /// such socket.
     pub(super) fn leave(&mut self, id: &str, rooms: &[String]) -> Option<Vec<Arc<str>>> {
         let number = *self.by_id.get(id)?;
         let entry = self.entries.get_mut(&number)?;

@@ -1,4 +1,5 @@
-//! What an [`Emitter`](crate::Emitter) wants of Socket.IO clients: the same orders that the nodes of [`Rooms`](crate::Rooms) get.
+//! What an [`Emitter`](crate::Emitter) wants of Socket.IO clients: the same orders that the nodes of
+//! [`Rooms`](crate::Rooms) get.
 
 use bytes::Bytes;
 use socketioxide_core::adapter::{BroadcastFlags, BroadcastOptions, Room, SocketEmitter};

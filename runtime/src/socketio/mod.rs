@@ -1,11 +1,13 @@
-//! Socket.IO servers in Rust on all nodes of a cluster: an adapter for the crate `socketioxide` (feature `socketioxide`).
+//! Socket.IO servers in Rust on all nodes of a cluster: an adapter for the crate `socketioxide` (feature
+//! `socketioxide`).
 //!
-//! That crate's own map knows the sockets of this process and their rooms; joins and leaves never reach an adapter. So an adapter sends
-//! what is meant for other servers to each that has the namespace, and asks them for rooms and sockets. Membership says which servers
-//! those are, and a server that dies is not waited for. Each namespace is served under names of its own, so a full or closed one disturbs
-//! no other.
+//! That crate's own map knows the sockets of this process and their rooms; joins and leaves never reach an adapter. So
+//! an adapter sends what is meant for other servers to each that has the namespace, and asks them for rooms and
+//! sockets. Membership says which servers those are, and a server that dies is not waited for. Each namespace is served
+//! under names of its own, so a full or closed one disturbs no other.
 //!
-//! Only this folder knows `socketioxide-core`, whose traits may change with each of its releases. `emitted` serves processes that are no nodes.
+//! Only this folder knows `socketioxide-core`, whose traits may change with each of its releases. `emitted` serves
+//! processes that are no nodes.
 
 mod emitted;
 mod event;
@@ -64,7 +66,8 @@ impl SocketIoState {
     }
 }
 
-/// Lets a Socket.IO server reach the clients of all servers whose nodes are in the cluster. Namespaces have to be added on a tokio runtime.
+/// Lets a Socket.IO server reach the clients of all servers whose nodes are in the cluster. Namespaces have to be added
+/// on a tokio runtime.
 ///
 /// ```no_run
 /// use headcount::{HeadcountAdapter, Node};
@@ -135,7 +138,8 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
         Ok(Requests::new(&self.exchange).within(within).ask_each(servers, &self.name, order)?)
     }
 
-    /// Asks all other servers of the namespace for lists, and adds them to what is known here. A server without a reply is left out.
+    /// Asks all other servers of the namespace for lists, and adds them to what is known here. A server without a reply
+    /// is left out.
     async fn collect<T: DeserializeOwned>(
         &self,
         order: &Order,
@@ -182,8 +186,8 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
                 }
             }
         };
-        // Acknowledgements do not wait in that queue, because the reply that ends a round does not either. They are served first: a server
-        // that gets an order knows where its clients' acknowledgements go.
+        // Acknowledgements do not wait in that queue, because the reply that ends a round does not either. They are
+        // served first: a server that gets an order knows where its clients' acknowledgements go.
         let take = move |incoming: Incoming| rounds.take(&incoming.value);
         let _acks = reach(&exchange, &acks_of(&name), take).await;
         let _orders = reach(&exchange, &name, receiver(By::Server)).await;
@@ -241,7 +245,8 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
         }
     }
 
-    /// The crate's map takes any socket that is named by its id, so it is asked first whether one of the chosen is here.
+    /// The crate's map takes any socket that is named by its id, so it is asked first whether one of the chosen is
+    /// here.
     fn join_here(&self, options: BroadcastOptions, rooms: Vec<Room>) {
         if !self.local.fetch_sockets(options.clone()).is_empty() {
             self.local.add_sockets(options, rooms);
@@ -433,7 +438,8 @@ impl<E: SocketEmitter> fmt::Debug for HeadcountAdapter<E> {
     }
 }
 
-/// What clients of all servers acknowledge. It ends when every client has, at the timeout, and early for a server that dies.
+/// What clients of all servers acknowledge. It ends when every client has, at the timeout, and early for a server that
+/// dies.
 pub struct Acknowledgements<E: SocketEmitter> {
     here: Pin<Box<E::AckStream>>,
     elsewhere: Option<Elsewhere>,

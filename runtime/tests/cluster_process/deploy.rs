@@ -54,7 +54,8 @@ struct Pod {
     door: String,
 }
 
-/// Starts a pod as the kubelet would: `values` are what the pod's fields and the secret have, and `places` stand for the addresses and paths of the manifest.
+/// Starts a pod as the kubelet would: `values` are what the pod's fields and the secret have, and `places` stand for
+/// the addresses and paths of the manifest.
 fn start(container: &Value, plan: Plan, values: &HashMap<&str, String>, places: &[(&str, &str)]) -> Node {
     let mut variables: Vec<(String, String)> = Vec::new();
     for variable in container["env"].as_sequence().unwrap() {

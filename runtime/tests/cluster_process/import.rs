@@ -133,7 +133,8 @@ async fn a_redis_killed_in_the_middle_and_a_second_importer_end_with_words() {
     a.eventually("STATS", "some keys are there", |lines| {
         lines.iter().any(|line| line.strip_prefix("keys:").is_some_and(|keys| keys.parse::<u32>().unwrap() >= 500))
     });
-    server.other(&["CLIENT", "PAUSE", "20000", "ALL"]).await; // so that it does not end before the second has been refused
+    // So that it does not end before the second has been refused.
+    server.other(&["CLIENT", "PAUSE", "20000", "ALL"]).await;
     let (code, _, error) = told(&import(&url(&server), &a, &["--join-timeout", "500ms"]));
     assert!(code == Some(1) && error.contains("already has this node's name"), "{error}");
     server.kill();

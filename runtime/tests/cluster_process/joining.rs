@@ -1,7 +1,7 @@
 //! Finding the cluster: seeds that live, seeds that do not, and refusals.
 //!
-//! A node that is refused exits with 1, and its error names the reason and the address. The node that refuses it goes on as if nothing had
-//! happened.
+//! A node that is refused exits with 1, and its error names the reason and the address. The node that refuses it goes
+//! on as if nothing had happened.
 
 use std::net::TcpListener;
 

@@ -1,7 +1,7 @@
 //! One `headcount node` as a process: started with flags, asked on standard input, killed when it is dropped.
 //!
-//! A command is followed by a `PING` with a mark of its own, whose answer ends the command's: replies have no length, and
-//! messages may come between them. A failed test shows the log of each of its processes.
+//! A command is followed by a `PING` with a mark of its own, whose answer ends the command's: replies have no length,
+//! and messages may come between them. A failed test shows the log of each of its processes.
 
 use std::collections::VecDeque;
 use std::io::{BufRead as _, BufReader, Read, Write as _};

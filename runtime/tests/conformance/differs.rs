@@ -1,6 +1,7 @@
 //! In what backends differ, in the words that users are told: the cells of the table in `docs/redis.md`.
 //!
-//! A case that has to know asks for these, so a cell that is wrong fails a case, and a difference that is not told cannot be tested.
+//! A case that has to know asks for these, so a cell that is wrong fails a case, and a difference that is not told
+//! cannot be tested.
 
 /// Makes an enum of each question: its answers and their words.
 macro_rules! answers {

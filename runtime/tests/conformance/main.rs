@@ -1,9 +1,10 @@
 //! One suite for all backends: what [`Presence`](headcount::Presence) answers, whatever stands behind it.
 //!
-//! A case is written once, over the trait, and becomes a test for each backend. Where a backend has several nodes each command goes to a random
-//! one, and what is read was written so that all have it. A backend is added by a line in `backends!`, beside what starts it
-//! ([`backend::Backend`]); the words in which it differs from the others ([`differs`]) are what cases ask and what the table of the
-//! manual is made of. `coverage` fails when a method or an error of the trait is in no case.
+//! A case is written once, over the trait, and becomes a test for each backend. Where a backend has several nodes each
+//! command goes to a random one, and what is read was written so that all have it. A backend is added by a line in
+//! `backends!`, beside what starts it ([`backend::Backend`]); the words in which it differs from the others
+//! ([`differs`]) are what cases ask and what the table of the manual is made of. `coverage` fails when a method or an
+//! error of the trait is in no case.
 
 #![allow(clippy::unwrap_used)] // All of this is a test, what helps there too.
 

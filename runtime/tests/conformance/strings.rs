@@ -1,4 +1,5 @@
-//! `set`, `setex`, `get`, and what is answered once: `set_nx`, `set_nx_ex`, `getset`, `compare_and_set`, `compare_and_set_ex`.
+//! `set`, `setex`, `get`, and what is answered once: `set_nx`, `set_nx_ex`, `getset`, `compare_and_set`,
+//! `compare_and_set_ex`.
 
 use headcount::{Error, Presence, Ttl};
 

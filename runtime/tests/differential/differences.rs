@@ -5,7 +5,8 @@ use crate::local::Local;
 use crate::over_there::Redis;
 use crate::sequence::Step;
 
-/// Whether two answers to the last of these steps differ as told: what was counted, of which the first line below is about, may be beyond 64 bits.
+/// Whether two answers to the last of these steps differ as told: what was counted, of which the first line below is
+/// about, may be beyond 64 bits.
 pub(crate) fn is_told(steps: &[&Step], ours: &Answer, theirs: &Answer) -> bool {
     let is_overflow = matches!(ours, Answer::Refused(kind) if kind.ends_with("would overflow"));
     let counted =

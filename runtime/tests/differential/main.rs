@@ -1,8 +1,9 @@
 //! What a real Redis answers, `LocalPresence` answers too: the same random commands to both, reply by reply.
 //!
-//! A sequence that ends in different replies is shrunk to the shortest that does, and told with its seed. `PROPTEST_CASES` says how many
-//! sequences are played (2,000 by default). Time is a step of a sequence and passes on both sides at once, however long
-//! the test takes: here a clock is set, there all deadlines are moved. Where the two differ on purpose stands in `differences`, and nowhere else.
+//! A sequence that ends in different replies is shrunk to the shortest that does, and told with its seed.
+//! `PROPTEST_CASES` says how many sequences are played (2,000 by default). Time is a step of a sequence and passes on
+//! both sides at once, however long the test takes: here a clock is set, there all deadlines are moved. Where the two
+//! differ on purpose stands in `differences`, and nowhere else.
 
 #![allow(clippy::unwrap_used)] // All of this is a test, what helps there too.
 

@@ -1,7 +1,8 @@
 //! The other side: a real Redis, on a plain connection, in its own words.
 //!
-//! Time passes there by moving all deadlines. What passes in truth while a sequence is played adds to that, and is far less than the
-//! half second by which it would show; when it is not, because the machine stood still, the sequence is played again.
+//! Time passes there by moving all deadlines. What passes in truth while a sequence is played adds to that, and is far
+//! less than the half second by which it would show; when it is not, because the machine stood still, the sequence is
+//! played again.
 
 #![allow(clippy::disallowed_methods)] // how long it really takes is what matters here
 

@@ -1,4 +1,5 @@
-//! Sequences of commands: on few keys of all types, with short lives, values that are nearly numbers, and words that are missing.
+//! Sequences of commands: on few keys of all types, with short lives, values that are nearly numbers, and words that
+//! are missing.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! What commands do there beside what every backend answers (`tests/conformance`): other programs, ways in, connections.
+//! What commands do there beside what every backend answers (`tests/conformance`): other programs, ways in,
+//! connections.
 
 use std::time::Duration;
 

@@ -93,7 +93,8 @@ async fn every_type_comes_with_its_bytes_its_order_and_its_deadline() {
     ];
     for (key, kind) in keys {
         assert_eq!(content(&into, key, kind).await, content(&there, key, kind).await, "{}", key.escape_ascii());
-        // Asked first here: what is left there is then less by what asking takes, and more by at most the second rounded up.
+        // Asked first here: what is left there is then less by what asking takes, and more by at most the second
+        // rounded up.
         let here = into.ttl(key).await.unwrap();
         match (here, there.ttl(key).await.unwrap()) {
             (Ttl::Remaining(here), Ttl::Remaining(there)) => {

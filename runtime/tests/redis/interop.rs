@@ -1,6 +1,8 @@
-//! Colyseus' own `RedisPresence` and ours on one Redis: what one writes the other reads, and each hears the other's messages.
+//! Colyseus' own `RedisPresence` and ours on one Redis: what one writes the other reads, and each hears the other's
+//! messages.
 //!
-//! `./test` installs the npm package, pinned, below cargo's target directory and runs this; a plain `cargo test` says that it is ignored.
+//! `./test` installs the npm package, pinned, below cargo's target directory and runs this; a plain `cargo test` says
+//! that it is ignored.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;

@@ -105,7 +105,8 @@ async fn a_session_takes_its_rows_with_its_last_handle_and_leaves_those_of_other
 async fn sessions_end_at_once_and_without_a_heartbeat_for_each() {
     let server = Server::start().await;
     let a = server.options().name("a").lease(Duration::from_hours(1)).connect().await.unwrap();
-    // Taking a lease, asking which Redis this is, and the first heartbeat write the table of leases once each, and nothing else does.
+    // Taking a lease, asking which Redis this is, and the first heartbeat write the table of leases once each, and
+    // nothing else does.
     until("the first heartbeat", || async { server.calls("zadd").await == 3 }).await;
     for _ in 0..10 {
         let session = a.session();
@@ -239,8 +240,8 @@ async fn all_owners_of_a_key_are_told_that_it_is_gone_and_keep_what_they_write_s
     assert_eq!(sorted(&b, "lobby").await, ["bob"]);
 }
 
-/// Lets a node that owns `lobby: alice` lose its lease with all data, and the answer to its asking for another one. Returns it, and under
-/// which origin it asked.
+/// Lets a node that owns `lobby: alice` lose its lease with all data, and the answer to its asking for another one.
+/// Returns it, and under which origin it asked.
 async fn unanswered(server: &Server, proxy: &Proxy) -> (RedisPresence, String) {
     let a = server.options().host("127.0.0.1", proxy.port).name("a").connect().await.unwrap();
     a.owned().sadd("lobby", "alice").await.unwrap();
@@ -293,7 +294,8 @@ async fn connecting_survives_the_loss_of_the_connection_on_which_it_asks_for_a_l
     assert_eq!(a.owned().sadd("lobby", "alice").await, Ok(1));
 }
 
-/// Between two steps of a heartbeat the data can go: an audit that came right after it took rows that were gone with all the rest for removed.
+/// Between two steps of a heartbeat the data can go: an audit that came right after it took rows that were gone with
+/// all the rest for removed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn however_often_a_redis_loses_its_data_what_is_owned_comes_back() {
     let server = Server::start().await;
@@ -304,7 +306,8 @@ async fn however_often_a_redis_loses_its_data_what_is_owned_comes_back() {
 
     for round in 0..12 {
         let flushed = async {
-            // At once when it is there, which is in the middle of a heartbeat; before that nothing is lost that has come back.
+            // At once when it is there, which is in the middle of a heartbeat; before that nothing is lost that has
+            // come back.
             while redis::cmd("EXISTS").arg("lobby").query_async::<u8>(&mut connection).await.unwrap() == 0 {}
             redis::cmd("FLUSHALL").exec_async(&mut connection).await.unwrap();
         };

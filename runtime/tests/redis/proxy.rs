@@ -79,7 +79,8 @@ impl Proxy {
         self.behind.store(server.port, Ordering::Relaxed);
     }
 
-    /// From now on a connection on which nothing is asked for so long is closed, as firewalls and the `timeout` of a Redis do.
+    /// From now on a connection on which nothing is asked for so long is closed, as firewalls and the `timeout` of a
+    /// Redis do.
     pub(crate) fn close_idle_after(&self, silence: Duration) {
         self.idle.send_replace(silence);
     }

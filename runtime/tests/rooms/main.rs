@@ -1,4 +1,5 @@
-//! Rooms on real nodes on loopback: which sockets get a packet, what every node knows of all sockets, and what becomes of them.
+//! Rooms on real nodes on loopback: which sockets get a packet, what every node knows of all sockets, and what becomes
+//! of them.
 //!
 //! Cases are written once and run in a cluster and over a Redis.
 //!

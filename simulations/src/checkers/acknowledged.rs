@@ -1,8 +1,9 @@
-//! Acknowledged writes: nothing that was answered is lost while its node lives, under whatever incarnation, or a node that was seen to have it; and
-//! nothing that was answered through `Majority` or `All` while one of the nodes that had to have it does.
+//! Acknowledged writes: nothing that was answered is lost while its node lives, under whatever incarnation, or a node
+//! that was seen to have it; and nothing that was answered through `Majority` or `All` while one of the nodes that had
+//! to have it does.
 //!
-//! How many had to have a write is known from when it was asked. Every process that ended since counts as one of them. And that many have it already when it is
-//! answered, neither fewer nor a moment later.
+//! How many had to have a write is known from when it was asked. Every process that ended since counts as one of them.
+//! And that many have it already when it is answered, neither fewer nor a moment later.
 
 use std::collections::BTreeMap;
 
@@ -39,8 +40,8 @@ pub(super) fn check(history: &History) -> Verdict {
     verdict
 }
 
-/// When it is answered, so many have it. Those that have ended since it was asked may have had it, those that were leaving, and those
-/// that were not yet known to run.
+/// When it is answered, so many have it. Those that have ended since it was asked may have had it, those that were
+/// leaving, and those that were not yet known to run.
 fn too_early(history: &History, verdict: &mut Verdict) {
     for asked in &history.asked {
         let (Some((at, Ok(_))), Some(had_by)) = (&asked.answer, asked.had_by) else { continue };

@@ -1,8 +1,8 @@
-//! When readers on a node see more than its vector says: while it loads a snapshot, and afterwards until it has all that was written before
-//! the end of that.
+//! When readers on a node see more than its vector says: while it loads a snapshot, and afterwards until it has all
+//! that was written before the end of that.
 //!
-//! Rows of a snapshot may be newer than the vector that comes with it. So what a command observed then is at least what its node knew, and
-//! perhaps more. Loads are known from what asks note and from counts in samples.
+//! Rows of a snapshot may be newer than the vector that comes with it. So what a command observed then is at least what
+//! its node knew, and perhaps more. Loads are known from what asks note and from counts in samples.
 
 use headcount_cluster::Origin;
 

@@ -1,9 +1,9 @@
 //! G9: every cap holds, in every sample.
 //!
-//! Memory is capped for what a node takes itself, and what its peers write is taken all the same: together not more than each node's cap. So a node that
-//! is over its cap refuses whatever may add to it.
-//! A subscriber that begins to read finds no more messages than its queue holds. Of calls and blocked pops no more are open at a time than a node takes;
-//! that is judged by what its clients wait for.
+//! Memory is capped for what a node takes itself, and what its peers write is taken all the same: together not more
+//! than each node's cap. So a node that is over its cap refuses whatever may add to it. A subscriber that begins to
+//! read finds no more messages than its queue holds. Of calls and blocked pops no more are open at a time than a node
+//! takes; that is judged by what its clients wait for.
 
 use std::collections::BTreeMap;
 
@@ -101,7 +101,8 @@ impl<'a> Caps<'a> {
         Self { history, memory: cap.saturating_mul(history.plan.nodes), begun }
     }
 
-    /// Nobody knows more origins than there have been: those that were seen, and for each start one that was given up before anybody looked.
+    /// Nobody knows more origins than there have been: those that were seen, and for each start one that was given up
+    /// before anybody looked.
     fn origins(&self, at: u64) -> usize {
         self.begun.partition_point(|begun| *begun <= at) + self.history.plan.nodes
     }

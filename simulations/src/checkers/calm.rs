@@ -1,11 +1,12 @@
 //! Liveness: in a whole cluster every command is answered, in the time that it takes where no node has died.
 //!
-//! Judged is what the calm asks of every node (`play::calm`) while the cluster is quiet around it, which it must be by then (G1): a write with each
-//! acknowledgement, a count, a lock and a pop at a home, a subscription, messages and reads. A subscription and a home wait for silent nodes, two seconds
-//! at most; here no node is silent, so neither waits.
+//! Judged is what the calm asks of every node (`play::calm`) while the cluster is quiet around it, which it must be by
+//! then (G1): a write with each acknowledgement, a count, a lock and a pop at a home, a subscription, messages and
+//! reads. A subscription and a home wait for silent nodes, two seconds at most; here no node is silent, so neither
+//! waits.
 //!
-//! Not judged is what nodes rightly refuse: commands that need more nodes than there are where machines are dead for ever, writes that add data where
-//! memory is full, and subscriptions beyond their cap.
+//! Not judged is what nodes rightly refuse: commands that need more nodes than there are where machines are dead for
+//! ever, writes that add data where memory is full, and subscriptions beyond their cap.
 
 use headcount::Reply;
 
@@ -17,7 +18,8 @@ use crate::plan::{Ask, Via};
 /// How long whatever is asked may take: less than silent nodes are waited for.
 const ANSWERED_MS: u64 = 2_000;
 
-/// How long a write may take that others must have: what its caller gives it. One that was not pushed to somebody gets there by repair, some gossip rounds later.
+/// How long a write may take that others must have: what its caller gives it. One that was not pushed to somebody gets
+/// there by repair, some gossip rounds later.
 const ACKNOWLEDGED_MS: u64 = 5_000;
 
 /// What a small write may need of a node's memory.

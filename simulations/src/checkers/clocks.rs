@@ -1,8 +1,9 @@
 //! What time it was for a node, given by how much each machine's clock was ahead of the true time, as the plan set it.
 //!
-//! Clocks are only ever set by the plan, belong to the machine and not to the process, and are right again once the storm is over. Nodes correct them to the median
-//! of the nodes that they are linked with: so the time lies between what any clocks showed lately. Where they all showed the same, it is exact. A node whose own clock
-//! was just set goes by it until it notices.
+//! Clocks are only ever set by the plan, belong to the machine and not to the process, and are right again once the
+//! storm is over. Nodes correct them to the median of the nodes that they are linked with: so the time lies between
+//! what any clocks showed lately. Where they all showed the same, it is exact. A node whose own clock was just set goes
+//! by it until it notices.
 
 use crate::history::History;
 use crate::plan::Fault;

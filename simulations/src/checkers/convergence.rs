@@ -1,9 +1,10 @@
 //! G1: once faults have stopped, live nodes come together within [`TOGETHER_MS`], and from then on hold the same rows.
 //!
-//! Coming together is to hold each other for Up, to be linked, ready, and done with snapshots; how long that takes follows from the time-outs of
-//! links and from back-off, not from the data. From then on nodes may differ for [`ROUNDS`] gossip intervals at a time: rows still expire in a
-//! calm, and a removal takes its way. Where logs are cut short, a write may be cut off before it was sent, and is loaded: so a node that
-//! loads soon after a write has not left the others. Machines whose power went are not live, and may be held for anything.
+//! Coming together is to hold each other for Up, to be linked, ready, and done with snapshots; how long that takes
+//! follows from the time-outs of links and from back-off, not from the data. From then on nodes may differ for
+//! [`ROUNDS`] gossip intervals at a time: rows still expire in a calm, and a removal takes its way. Where logs are cut
+//! short, a write may be cut off before it was sent, and is loaded: so a node that loads soon after a write has not
+//! left the others. Machines whose power went are not live, and may be held for anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,19 +16,19 @@ use crate::history::{History, Sample};
 use crate::model::words;
 use crate::plan::Settings;
 
-/// How long nodes may take to find each other again: a silent link is closed after 4 s, dialled again after up to 5 s and half as much of
-/// jitter, given 2 s to connect and 2 s for its handshake; and what was missed meanwhile is loaded.
+/// How long nodes may take to find each other again: a silent link is closed after 4 s, dialled again after up to 5 s
+/// and half as much of jitter, given 2 s to connect and 2 s for its handshake; and what was missed meanwhile is loaded.
 pub(super) const TOGETHER_MS: u64 = 20_000;
 
-/// For how long after a heal a link may be up and nothing pass: what was sent into a cut is sent again ever more rarely, until the link is closed for its
-/// silence.
+/// For how long after a heal a link may be up and nothing pass: what was sent into a cut is sent again ever more
+/// rarely, until the link is closed for its silence.
 pub(super) const STALLED_MS: u64 = 4_000;
 
 /// Gossip intervals within which nodes that are together hold the same rows.
 const ROUNDS: u64 = 5;
 
-/// Gossip intervals within which a write is loaded that was cut off the log of its author: others hear of it by vectors, ask, are referred to a
-/// snapshot, and those who were told first tell the rest.
+/// Gossip intervals within which a write is loaded that was cut off the log of its author: others hear of it by
+/// vectors, ask, are referred to a snapshot, and those who were told first tell the rest.
 const LOADED_ROUNDS: u64 = 25;
 
 /// Judges a history.
@@ -80,7 +81,8 @@ pub(super) fn check(history: &History) -> Verdict {
     verdict
 }
 
-/// The moments at which nodes were together but that some loaded what had been written just before, and been cut off a log.
+/// The moments at which nodes were together but that some loaded what had been written just before, and been cut off a
+/// log.
 fn loaded_after_a_write(history: &History, calm: &[&Sample]) -> BTreeSet<u64> {
     let settings = &history.plan.settings;
     if settings.oplog_bytes >= Settings::default().oplog_bytes {
@@ -98,8 +100,8 @@ fn loaded_after_a_write(history: &History, calm: &[&Sample]) -> BTreeSet<u64> {
     moments.collect()
 }
 
-/// Where nodes hold the same rows, readers see the same in the end: which of several rows wins does not depend on who looks. What has a deadline is hidden
-/// by each node's own clock.
+/// Where nodes hold the same rows, readers see the same in the end: which of several rows wins does not depend on who
+/// looks. What has a deadline is hidden by each node's own clock.
 fn same_sight(history: &History, last: &Sample, verdict: &mut Verdict) {
     let mut running = last.running();
     let Some((first, seen)) = running.next().filter(|_| last.holds_the_same()) else { return };

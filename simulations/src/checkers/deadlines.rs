@@ -1,8 +1,9 @@
 //! G5, of what expires: no node shows a value at or after its deadline, and none hides it before.
 //!
-//! Judged are reads of keys that are only ever set with a life, by what the node had seen: a value that no other of them was set over is shown until its
-//! deadline and not from then on, whoever removes it. Nodes agree what time it is only as far as their clocks can be compared: what was hidden is to be shown for
-//! as long as it cannot have been the deadline for any node.
+//! Judged are reads of keys that are only ever set with a life, by what the node had seen: a value that no other of
+//! them was set over is shown until its deadline and not from then on, whoever removes it. Nodes agree what time it is
+//! only as far as their clocks can be compared: what was hidden is to be shown for as long as it cannot have been the
+//! deadline for any node.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,9 @@
-//! G3: a node that holds an owner for Up, and has what the owner wrote, shows its rows; and all nodes show them within [`SHOWN_MS`] of being together again after the
-//! storm, with links on which something passes.
+//! G3: a node that holds an owner for Up, and has what the owner wrote, shows its rows; and all nodes show them within
+//! [`SHOWN_MS`] of being together again after the storm, with links on which something passes.
 //!
-//! In the storm a link may be up and still delay what passes, so nodes that have not heard of a row yet are not judged; neither are they for as long after the storm as
-//! data from a cut link may wait to be sent again. Rows that some client asked to remove are not judged.
+//! In the storm a link may be up and still delay what passes, so nodes that have not heard of a row yet are not judged;
+//! neither are they for as long after the storm as data from a cut link may wait to be sent again. Rows that some
+//! client asked to remove are not judged.
 
 use headcount::MemberState;
 use headcount_cluster::Origin;
@@ -45,8 +46,8 @@ pub(super) fn check(history: &History) -> Verdict {
     verdict
 }
 
-/// Who lives is given up only by somebody who has not heard of him for the whole grace time: a suspicion hides and destroys nothing. The first to give
-/// up decides, and tells the others.
+/// Who lives is given up only by somebody who has not heard of him for the whole grace time: a suspicion hides and
+/// destroys nothing. The first to give up decides, and tells the others.
 fn given_up<'a>(history: &'a History, process: &Process, verdict: &mut Verdict) {
     if matches!(process.until, Some((_, End::Left))) {
         return;
@@ -129,7 +130,8 @@ impl<'a> Present<'a> {
             && sample.running().any(|(_, seen)| self.owned.owners.contains(&seen.origin))
     }
 
-    /// Whether in this sample and in the one before, the node held the origin that wrote the row for Up and had what it wrote.
+    /// Whether in this sample and in the one before, the node held the origin that wrote the row for Up and had what it
+    /// wrote.
     fn was_known(&self, history: &History, index: usize, node: usize) -> bool {
         let Some(before) = index.checked_sub(1).map(|index| &history.samples[index]) else { return false };
         let sample = &history.samples[index];
@@ -146,8 +148,8 @@ impl<'a> Present<'a> {
     }
 }
 
-/// Until when somebody runs under the same origin and has not begun to leave: who takes a new incarnation writes its rows again, and whoever has not
-/// met that hides them until then.
+/// Until when somebody runs under the same origin and has not begun to leave: who takes a new incarnation writes its
+/// rows again, and whoever has not met that hides them until then.
 fn begins_to_end(history: &History, origin: Origin) -> u64 {
     let Some(process) = history.processes.iter().find(|process| process.origin == origin) else { return 0 };
     match process.until {

@@ -1,7 +1,8 @@
 //! What became of a write: whether the nodes that are there at the end have it.
 //!
-//! Version vectors say so, and for dead origins that have left the vectors the records of forgotten origins. When no node that is there at the end ever heard of the
-//! author, the write died with the nodes that had it. Then only rows of an unfinished snapshot may be left, and the history cannot show which.
+//! Version vectors say so, and for dead origins that have left the vectors the records of forgotten origins. When no
+//! node that is there at the end ever heard of the author, the write died with the nodes that had it. Then only rows of
+//! an unfinished snapshot may be left, and the history cannot show which.
 
 use headcount_cluster::Origin;
 

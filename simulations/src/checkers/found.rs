@@ -1,7 +1,8 @@
 //! Topics and rows: a subscriber that gets a message finds what its publisher wrote before it.
 //!
-//! What the publisher's node had written is known from its vector at the time of publishing, and what the subscriber's node had applied from its vector when the
-//! message was read. Whether readers see what was applied is the serial witness's to judge. Messages with equal contents are not judged.
+//! What the publisher's node had written is known from its vector at the time of publishing, and what the subscriber's
+//! node had applied from its vector when the message was read. Whether readers see what was applied is the serial
+//! witness's to judge. Messages with equal contents are not judged.
 
 use std::collections::BTreeMap;
 

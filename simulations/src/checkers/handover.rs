@@ -1,9 +1,10 @@
-//! What a key's home guarantees where `home_requires` is `any`, while nodes come and go and nothing else is wrong: the next home learns all that the other
-//! nodes know, so it does not give again an answer that one of them has seen.
+//! What a key's home guarantees where `home_requires` is `any`, while nodes come and go and nothing else is wrong: the
+//! next home learns all that the other nodes know, so it does not give again an answer that one of them has seen.
 //!
-//! The process that got an answer has seen it, so the guarantee holds for as long as that process lives. It holds from a moment at which the cluster was whole,
-//! while no fault breaks or delays links between nodes (a home serves without a node that is silent for two seconds). It ends when some node is ready and
-//! knows no other node, or none that knows that process: such nodes have begun a cluster of their own.
+//! The process that got an answer has seen it, so the guarantee holds for as long as that process lives. It holds from
+//! a moment at which the cluster was whole, while no fault breaks or delays links between nodes (a home serves without
+//! a node that is silent for two seconds). It ends when some node is ready and knows no other node, or none that knows
+//! that process: such nodes have begun a cluster of their own.
 
 use headcount_cluster::Origin;
 
@@ -24,7 +25,8 @@ pub(super) fn knows_the_first(stability: &Stability, one: &Asked, other: &Asked,
         && nobody_is_apart(history.within(from, to + LOOKED_AT_EVERY_MS), &lineage)
 }
 
-/// Whether all that were ready at these times knew somebody else, as long as there was anybody else, and knew somebody, if only by way of others.
+/// Whether all that were ready at these times knew somebody else, as long as there was anybody else, and knew somebody,
+/// if only by way of others.
 fn nobody_is_apart(samples: &[Sample], somebody: &[Origin]) -> bool {
     samples.iter().all(|sample| {
         let ready: Vec<&Seen> = sample.running().filter(|(_, seen)| seen.ready).map(|(_, seen)| seen).collect();

@@ -1,8 +1,9 @@
 //! G1, of joiners: a node that says that it is ready has all that one of the others knew when it began.
 //!
-//! Judged are nodes that start while the others are together and nothing is wrong with any link, by what each knew when it became ready, and by what it knew
-//! whenever it was asked something and was ready (the correctness of its answer follows from that: G5). Writes of which only dead origins know are left to the
-//! other checkers, because dead origins are forgotten.
+//! Judged are nodes that start while the others are together and nothing is wrong with any link, by what each knew when
+//! it became ready, and by what it knew whenever it was asked something and was ready (the correctness of its answer
+//! follows from that: G5). Writes of which only dead origins know are left to the other checkers, because dead origins
+//! are forgotten.
 
 use headcount::MemberState;
 use headcount_cluster::Origin;
@@ -34,7 +35,8 @@ fn goes_on(history: &History, process: &Process) -> bool {
     former.into_iter().any(|other| other.until == Some((process.from, End::Reincarnated)))
 }
 
-/// Whether one of those that live had the node for a member for so long that a probe of this seed has succeeded: from then on it is greeted there.
+/// Whether one of those that live had the node for a member for so long that a probe of this seed has succeeded: from
+/// then on it is greeted there.
 fn is_greeted(history: &History, process: &Process, others: &[(usize, &Seen)]) -> bool {
     let is_former =
         |origin: &Origin| history.processes.iter().any(|other| other.node == process.node && other.origin == *origin);

@@ -1,9 +1,10 @@
-//! G8: at rest nothing is left over: no calls, nothing unconfirmed, no history, no topics without subscribers, no keys that readers do not see, and no dead
-//! origins without rows.
+//! G8: at rest nothing is left over: no calls, nothing unconfirmed, no history, no topics without subscribers, no keys
+//! that readers do not see, and no dead origins without rows.
 //!
-//! At rest is a cluster that has been together and has written nothing for [`QUIET_ROUNDS`] gossip rounds and [`REST_MS`], half a calm after clients gave up
-//! what they waited for. Nodes keep history for a node that is Down, because it may come back, so nothing is judged while there is one. They also keep origins for a
-//! node that timed out. They say so themselves, and the checker believes them where a node was silent for so long.
+//! At rest is a cluster that has been together and has written nothing for [`QUIET_ROUNDS`] gossip rounds and
+//! [`REST_MS`], half a calm after clients gave up what they waited for. Nodes keep history for a node that is Down,
+//! because it may come back, so nothing is judged while there is one. They also keep origins for a node that timed out.
+//! They say so themselves, and the checker believes them where a node was silent for so long.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +23,8 @@ const QUIET_ROUNDS: u64 = 25 + 15;
 /// How long a homed call may take to be settled everywhere, and answers to be forgotten.
 const REST_MS: u64 = 4_000;
 
-/// Gossip rounds that it may take to forget: one batch of origins before, one with them, each until history is pruned and everybody has said so.
+/// Gossip rounds that it may take to forget: one batch of origins before, one with them, each until history is pruned
+/// and everybody has said so.
 const FORGETTING_ROUNDS: u64 = 2 * (25 + 25);
 
 /// Judges a history.
@@ -70,7 +72,8 @@ pub(super) fn check(history: &History) -> Verdict {
     verdict
 }
 
-/// No key is stored that readers do not see: what has expired is removed by somebody, also where whoever gave it its life has ended.
+/// No key is stored that readers do not see: what has expired is removed by somebody, also where whoever gave it its
+/// life has ended.
 fn unseen_keys(history: &History, last: &Sample, verdict: &mut Verdict) {
     // What expires at the very end is still on its way. Of the samples of that moment one is of all keys.
     let names = |sample: &Sample| -> BTreeSet<String> {
@@ -129,7 +132,8 @@ fn the_dead(history: &History, last: &Sample, verdict: &mut Verdict) {
     }
 }
 
-/// Whether somebody may have been given up for his silence: for about the grace time somebody held him for Down, or knew what he wrote and nobody had met him.
+/// Whether somebody may have been given up for his silence: for about the grace time somebody held him for Down, or
+/// knew what he wrote and nobody had met him.
 fn was_somebody_silent(history: &History) -> bool {
     let long = history.plan.settings.grace_ms.saturating_sub(2 * LOOKED_AT_EVERY_MS);
     let mut silences = Silences { history, since: BTreeMap::new(), met: BTreeSet::new() };
@@ -164,8 +168,8 @@ impl Silences<'_> {
         longest
     }
 
-    /// Whether a node knows what somebody wrote whom it has never met, and nobody whom it has Up has told it that he is Gone: none has met him, or one
-    /// still counts him.
+    /// Whether a node knows what somebody wrote whom it has never met, and nobody whom it has Up has told it that he is
+    /// Gone: none has met him, or one still counts him.
     fn is_strange(&self, who: Origin, seen: &Seen, sample: &Sample) -> bool {
         let is_up = |origin: &Origin| seen.members.get(origin) == Some(&MemberState::Up);
         let counts = |(_, other): (usize, &Seen)| is_up(&other.origin) && other.members.contains_key(&who);

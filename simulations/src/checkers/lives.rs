@@ -1,9 +1,11 @@
-//! G5, of several deadlines for one key: of those that were set at once the latest holds, and the lack of one beats them all.
+//! G5, of several deadlines for one key: of those that were set at once the latest holds, and the lack of one beats
+//! them all.
 //!
-//! Judged are keys to which one command gave all that they hold, and whose deadline alone was changed since. A command that sets or removes a deadline replaces those
-//! that its node had seen; so what a node knows says which deadlines stand side by side there. Until some clock has shown the first of all deadlines, no node may have
-//! removed the key, and readers are told how long it is to live. While they see the key they are told of the same deadline. Once it is over by their own clock they see
-//! nothing.
+//! Judged are keys to which one command gave all that they hold, and whose deadline alone was changed since. A command
+//! that sets or removes a deadline replaces those that its node had seen; so what a node knows says which deadlines
+//! stand side by side there. Until some clock has shown the first of all deadlines, no node may have removed the key,
+//! and readers are told how long it is to live. While they see the key they are told of the same deadline. Once it is
+//! over by their own clock they see nothing.
 
 use std::collections::BTreeMap;
 
@@ -148,7 +150,8 @@ impl<'a> Key<'a> {
         }
     }
 
-    /// Whether some clock has shown any of the deadlines by then, so that somebody who did not know of another may have removed the key.
+    /// Whether some clock has shown any of the deadlines by then, so that somebody who did not know of another may have
+    /// removed the key.
     fn may_be_removed(&self, clocks: &Clocks, by: u64) -> bool {
         let shown = clocks.between(self.made.done_at(), by.max(self.made.done_at()));
         self.words.iter().filter_map(|word| word.deadline).any(|deadline| !shown.is_before(deadline))

@@ -1,11 +1,13 @@
 //! G7, of what is lost: a message that had to come and did not was counted where it was dropped, at that time.
 //!
-//! A message had to come when its subscription was confirmed before and lived on, on a process that was quietly together with the publisher's
-//! around that time, whatever happened to others. Others can only have kept it waiting, for what its publisher had written before it and what that
-//! depends on (`has_caught_up`). Two things may have become of it instead. A subscriber that is slow loses what waits for it: a `Gap` says how
-//! many, and stands between what was heard before and after. Or the publisher's node had no room for the subscriber's, or that none for what it
-//! still had to wait with: they count that for each peer, so that what was dropped for one excuses nothing at another, and what was dropped then
-//! nothing at another time. A message that is dropped for a node is missed by all subscriptions there and is counted once.
+//! A message had to come when its subscription was confirmed before and lived on, on a process that was quietly
+//! together with the publisher's around that time, whatever happened to others. Others can only have kept it waiting,
+//! for what its publisher had written before it and what that depends on (`has_caught_up`). Two things may have become
+//! of it instead. A subscriber that is slow loses what waits for it: a `Gap` says how many, and stands between what was
+//! heard before and after. Or the publisher's node had no room for the subscriber's, or that none for what it still had
+//! to wait with: they count that for each peer, so that what was dropped for one excuses nothing at another, and what
+//! was dropped then nothing at another time. A message that is dropped for a node is missed by all subscriptions there
+//! and is counted once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -88,7 +90,8 @@ pub(super) fn judge(
     }
 }
 
-/// Whether one of these losses may have been this message, the one that ends first, because others may explain more. It is used up.
+/// Whether one of these losses may have been this message, the one that ends first, because others may explain more. It
+/// is used up.
 fn explains(losses: &mut [Loss], one: &Published) -> bool {
     let first = losses.iter_mut().filter(|loss| loss.may_be(one)).min_by_key(|loss| loss.to);
     first.map(|loss| loss.left -= 1).is_some()
@@ -115,8 +118,9 @@ fn message(heard: &Heard) -> Option<(&[u8], &Bytes)> {
     if let Event::Message { topic, payload, .. } = &heard.event { Some((&topic[..], payload)) } else { None }
 }
 
-/// What a subscription was told to have missed: what came after it had read all there was, and before it was told. A gap of an unknown number follows a
-/// broken link and excuses nothing: what such a link may lose is judged by what was wrong between the two.
+/// What a subscription was told to have missed: what came after it had read all there was, and before it was told. A
+/// gap of an unknown number follows a broken link and excuses nothing: what such a link may lose is judged by what was
+/// wrong between the two.
 fn gaps(events: &[&Heard]) -> Vec<Loss> {
     let mut found = Vec::new();
     let mut from = 0;
@@ -178,8 +182,9 @@ fn is_due(stability: &Stability, published: &Published, subscribed: &Subscribed)
         && (has_caught_up(stability.history, published, subscribed, to) || stability.is_quiet_so_far(from, to))
 }
 
-/// Whether the subscriber's node had by then what the publisher had written before. Until it has, messages wait there, and are dropped with whatever
-/// ends the waiting: that may be a third node's writes, of which somebody else has to tell.
+/// Whether the subscriber's node had by then what the publisher had written before. Until it has, messages wait there,
+/// and are dropped with whatever ends the waiting: that may be a third node's writes, of which somebody else has to
+/// tell.
 fn has_caught_up(history: &History, published: &Published, subscribed: &Subscribed, by: u64) -> bool {
     let Some(author) = published.asked.process else { return false };
     let wrote = published.asked.saw.get(&author).copied().unwrap_or_default();

@@ -1,8 +1,10 @@
-//! G5, of keys that are used as several types, or expire: what readers see at the end is what those commands leave on one Redis that came after all the others.
+//! G5, of keys that are used as several types, or expire: what readers see at the end is what those commands leave on
+//! one Redis that came after all the others.
 //!
-//! Clocks decide which type and which deadline win, so little can be said of concurrent writes. But a `SET` or `DEL` begins the key anew if it had seen every
-//! command before it, and every command since has seen it. Where the commands since came one after the other, each having seen all before, only one order is left.
-//! Judged are keys where none of these commands sets a deadline or an owner.
+//! Clocks decide which type and which deadline win, so little can be said of concurrent writes. But a `SET` or `DEL`
+//! begins the key anew if it had seen every command before it, and every command since has seen it. Where the commands
+//! since came one after the other, each having seen all before, only one order is left. Judged are keys where none of
+//! these commands sets a deadline or an owner.
 
 use std::collections::BTreeMap;
 
@@ -99,7 +101,8 @@ fn left(history: &History, writes: &[Write]) -> Option<Shown> {
     let (first, _) = known.iter().rfind(begins_anew)?;
     let mut since: Vec<&Write> = known.iter().filter(|(other, _)| knows(other, first)).copied().collect();
     since.sort_by_key(|(asked, _)| asked.at);
-    // Each all before it, not only the last: streams come each on its own, so who knows a write need not know what its author knew.
+    // Each all before it, not only the last: streams come each on its own, so who knows a write need not know what its
+    // author knew.
     let has_seen_all = |at: usize| since[..at].iter().all(|(before, _)| knows(since[at].0, before));
     let is_in_order = (0..since.len()).all(has_seen_all);
     let is_judged = |(asked, command): &&Write| {

@@ -1,7 +1,9 @@
-//! G2: a node that holds an owner for Down or Gone shows no row of it; and at the end no node shows rows of a process that has ended.
+//! G2: a node that holds an owner for Down or Gone shows no row of it; and at the end no node shows rows of a process
+//! that has ended.
 //!
-//! The layer above membership hears of a change a turn later, so a node is judged by a standing that it has had for [`NOTICED_MS`].
-//! A session's rows are gone everywhere a while after its end. And no node holds another for Up that has been dead for [`DETECTED_MS`].
+//! The layer above membership hears of a change a turn later, so a node is judged by a standing that it has had for
+//! [`NOTICED_MS`]. A session's rows are gone everywhere a while after its end. And no node holds another for Up that
+//! has been dead for [`DETECTED_MS`].
 
 use std::collections::BTreeMap;
 
@@ -16,7 +18,8 @@ use crate::history::{End, History, Process, Sample, Seen};
 /// How long a change of membership may take to be seen by readers of the same node.
 const NOTICED_MS: u64 = 200;
 
-/// How long who is dead may be held for Up by a node that does not stand still, while no link is held up: about three seconds, and longer where what it heard before came seldom.
+/// How long who is dead may be held for Up by a node that does not stand still, while no link is held up: about three
+/// seconds, and longer where what it heard before came seldom.
 const DETECTED_MS: u64 = 10_000;
 
 /// Judges a history.

@@ -1,8 +1,9 @@
 //! Owned rows that clients added: their owners, and whether they should still be there.
 //!
-//! Judged are members of sets and values of hash fields. A member that only one command wrote has one owner, and readers must not see it after the owner's end. A
-//! member that several commands added has a row of each, and readers see it while any of the owners lives. A value that was written twice is left out. An owner that
-//! takes a new incarnation takes its rows along.
+//! Judged are members of sets and values of hash fields. A member that only one command wrote has one owner, and
+//! readers must not see it after the owner's end. A member that several commands added has a row of each, and readers
+//! see it while any of the owners lives. A value that was written twice is left out. An owner that takes a new
+//! incarnation takes its rows along.
 
 use std::collections::BTreeMap;
 
@@ -139,8 +140,8 @@ fn added(asked: &Asked) -> Vec<Row> {
     }
 }
 
-/// When somebody first asked for something after which the row need not be there: of what its key was asked, anything that writes but additions of others and
-/// what was over before.
+/// When somebody first asked for something after which the row need not be there: of what its key was asked, anything
+/// that writes but additions of others and what was over before.
 fn contested(history: &History, owned: &Owned, asks: &[(&Asked, Command)]) -> Option<u64> {
     let takes = |(asked, command): &&(&Asked, Command)| {
         !std::ptr::eq(*asked, owned.by) && may_take(command, &owned.row) && !was_over(asked, command, owned)
@@ -149,8 +150,8 @@ fn contested(history: &History, owned: &Owned, asks: &[(&Asked, Command)]) -> Op
     history.ends_of_session(owned.by).map(|end| end.at).chain(others).min()
 }
 
-/// Whether something was done before a row was written, so that it took nothing of it: what removes does so to what it has seen, and what a write has seen it
-/// replaces.
+/// Whether something was done before a row was written, so that it took nothing of it: what removes does so to what it
+/// has seen, and what a write has seen it replaces.
 fn was_over(asked: &Asked, command: &Command, Owned { row, by, .. }: &Owned) -> bool {
     let is_earlier = asked.begun.is_none_or(|begun| by.begun.is_some_and(|later| begun < later));
     let is_seen = asked.wrote.is_none() || by.has_seen(asked);

@@ -1,8 +1,9 @@
 //! Leaves: a node that leaves in order is gone at once, and nothing that it had answered is lost.
 //!
-//! Judged are leaves from a cluster that is together while nothing else happens. The leaver says goodbye to each of the others on its link, after all that it had
-//! written, and they drop what it owned. (A node that is only silent stays Down for the whole grace time instead.) A leaver that may have been given an element by a home
-//! that is Down waits for that home, and is not judged.
+//! Judged are leaves from a cluster that is together while nothing else happens. The leaver says goodbye to each of the
+//! others on its link, after all that it had written, and they drop what it owned. (A node that is only silent stays
+//! Down for the whole grace time instead.) A leaver that may have been given an element by a home that is Down waits
+//! for that home, and is not judged.
 
 use headcount::MemberState;
 use headcount_cluster::Origin;
@@ -12,8 +13,8 @@ use super::stability::Stability;
 use crate::history::{Asked, End, History, Process, Sample, Seen};
 use crate::model::words;
 
-/// How long a leave takes at most: what others lack goes to them and is confirmed, then the goodbye, each by messages that take half a second at most, and all is
-/// seen a moment later.
+/// How long a leave takes at most: what others lack goes to them and is confirmed, then the goodbye, each by messages
+/// that take half a second at most, and all is seen a moment later.
 const PARTED_MS: u64 = 2_500;
 
 /// Around a leave so long nobody else may come or go.
@@ -69,7 +70,8 @@ fn judge(stability: &Stability, history: &History, leaver: &Process, verdict: &m
     }
 }
 
-/// Whether somebody who leaves holds a node for Down that it may have asked to pop something and that has not said what it popped.
+/// Whether somebody who leaves holds a node for Down that it may have asked to pop something and that has not said what
+/// it popped.
 fn awaits_the_dead(history: &History, leaver: &Process, before: &Sample) -> bool {
     let holds_for_down = |sample: &&Sample, dead: Origin| {
         let seen = sample.nodes[leaver.node].as_ref().filter(|seen| seen.origin == leaver.origin);

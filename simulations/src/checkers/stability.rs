@@ -1,8 +1,10 @@
-//! When a cluster was whole and nothing was wrong, and which process is which: the guarantees for stable times are measured by this.
+//! When a cluster was whole and nothing was wrong, and which process is which: the guarantees for stable times are
+//! measured by this.
 //!
-//! Samples show moments; what the plan's faults did between them is known from the plan. A time is *quiet* when every sample of it is whole, no process
-//! began or ended, and no fault was in force that can break a link or make a node suspect another. It is quiet *between two* nodes when all that
-//! is so of these two and of what lies between them, whatever happens to others: a time that is quiet is quiet between any two running nodes.
+//! Samples show moments; what the plan's faults did between them is known from the plan. A time is *quiet* when every
+//! sample of it is whole, no process began or ended, and no fault was in force that can break a link or make a node
+//! suspect another. It is quiet *between two* nodes when all that is so of these two and of what lies between them,
+//! whatever happens to others: a time that is quiet is quiet between any two running nodes.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -14,7 +16,8 @@ use headcount_cluster::Origin;
 use crate::history::{Asked, End, History, Process, Sample, Seen};
 use crate::plan::{Ask, Fault, HomeRequires, Via};
 
-/// How long before and after a time nothing may be wrong for it to be quiet: as long as a silent link is believed in, and a sample more.
+/// How long before and after a time nothing may be wrong for it to be quiet: as long as a silent link is believed in,
+/// and a sample more.
 const MARGIN_MS: u64 = 5_000;
 
 /// Nodes are looked at at least as often as this, and what is there is known from then on.
@@ -68,7 +71,8 @@ fn are_together<'a, I: Iterator<Item = &'a Seen>>(counted: impl Fn() -> I) -> bo
 }
 
 impl Process {
-    /// Whether it took what came at some moment or later. Who leaves takes it until it has said goodbye, and is not looked at any more.
+    /// Whether it took what came at some moment or later. Who leaves takes it until it has said goodbye, and is not
+    /// looked at any more.
     pub(super) fn was_there(&self, at: u64) -> bool {
         self.until.is_none_or(|(until, end)| at <= until + if end == End::Left { LEAVES_WITHIN_MS } else { 0 })
     }
@@ -128,7 +132,8 @@ impl History {
     }
 }
 
-/// What was wrong when in a history. What does not depend on the times that are asked for is found out once, because it is asked of every two answers.
+/// What was wrong when in a history. What does not depend on the times that are asked for is found out once, because it
+/// is asked of every two answers.
 pub(super) struct Stability<'a> {
     pub(super) history: &'a History,
     /// The faults, each with its time and until when it can break or hold up something.
@@ -174,8 +179,8 @@ impl<'a> Stability<'a> {
         self.all.is_steady(self.history, from.saturating_sub(MARGIN_MS), to)
     }
 
-    /// The same of two nodes, which may be one and the same, and of what lies between them, whatever goes wrong elsewhere. They may load a snapshot:
-    /// who does lacks what is in it, and hears the other all the same.
+    /// The same of two nodes, which may be one and the same, and of what lies between them, whatever goes wrong
+    /// elsewhere. They may load a snapshot: who does lacks what is in it, and hears the other all the same.
     pub(super) fn is_quiet_between(&self, one: usize, other: usize, from: u64, to: u64) -> bool {
         let pair = [one.min(other), one.max(other)];
         let mut pairs = self.pairs.borrow_mut();
@@ -183,7 +188,8 @@ impl<'a> Stability<'a> {
         company.is_steady(self.history, from.saturating_sub(MARGIN_MS), to)
     }
 
-    /// Whether no fault was in force, from one time to another, that can break or hold up anything between processes that live.
+    /// Whether no fault was in force, from one time to another, that can break or hold up anything between processes
+    /// that live.
     pub(super) fn is_undisturbed(&self, from: u64, to: u64) -> bool {
         let is_over = from.checked_sub(MARGIN_MS).is_some_and(|begin| !self.disturbances.any_in_force(begin, to));
         (is_over || !self.disturbances.any_begun(to))
@@ -246,8 +252,8 @@ impl Company {
         before < end && until(before) == until(end)
     }
 
-    /// Whether a snapshot may have been broken among them by a fault, which breaks a link for a moment, between the samples around these times. Whose
-    /// it was is not known.
+    /// Whether a snapshot may have been broken among them by a fault, which breaks a link for a moment, between the
+    /// samples around these times. Whose it was is not known.
     fn breaks_a_snapshot(&self, history: &History, from: u64, to: u64) -> bool {
         let broken = |sample: Option<&Sample>| sample.map(|sample| sample.broken_snapshots);
         let first = || history.before(from).last().or(history.samples.first());
@@ -321,7 +327,8 @@ fn until(faults: &[(u64, &Fault)], calm_at: u64, at: u64, fault: &Fault) -> u64 
         | Fault::Resume { .. }
         | Fault::Mend { .. }
         | Fault::Widen { .. } => at,
-        // Datagrams that come twice and clocks that are wrong break nothing, and a snapshot breaks when one passes: see `breaks_a_snapshot`.
+        // Datagrams that come twice and clocks that are wrong break nothing, and a snapshot breaks when one passes: see
+        // `breaks_a_snapshot`.
         Fault::Repeat { .. } | Fault::SetClock { .. } | Fault::BreakSnapshot { .. } => 0,
     }
 }

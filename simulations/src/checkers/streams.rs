@@ -1,8 +1,8 @@
 //! G4: what a node knows of an origin never goes back, and is never more than its author has written.
 //!
-//! An origin that a node holds for Gone may be forgotten: its entry leaves the vector, and the record that replaces it is not below the entry. The player looks at a
-//! process once more before killing it, so it is known how much a dead author had written. It is not known of an author that left, which may have written while
-//! leaving.
+//! An origin that a node holds for Gone may be forgotten: its entry leaves the vector, and the record that replaces it
+//! is not below the entry. The player looks at a process once more before killing it, so it is known how much a dead
+//! author had written. It is not known of an author that left, which may have written while leaving.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,6 @@
-//! G7: a subscription hears what was published to its topic, or to the topics of its pattern, of each publisher in order to each topic, each message at most
-//! once; and what it does not hear was counted ([`losses`]). Messages are told apart by their words; one that was published twice is judged by how often.
+//! G7: a subscription hears what was published to its topic, or to the topics of its pattern, of each publisher in
+//! order to each topic, each message at most once; and what it does not hear was counted ([`losses`]). Messages are
+//! told apart by their words; one that was published twice is judged by how often.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -80,7 +81,8 @@ impl<'a> Sought<'a> {
         }
     }
 
-    /// Whether something asked ends subscriptions to it. What was given up before the node took it does not; reading a pattern ends at once.
+    /// Whether something asked ends subscriptions to it. What was given up before the node took it does not; reading a
+    /// pattern ends at once.
     fn is_ended_by(self, asked: &'a Asked) -> bool {
         let never_taken = asked.begun.is_none() && asked.given_up.is_some();
         match &asked.ask {
@@ -180,8 +182,8 @@ enum Hindrance {
     StandsStill,
 }
 
-/// Until when a client reads what reaches a process that died: what it had not read by then goes with the process. To begin to read takes no time, but
-/// a moment in which nothing keeps it from reading has to be more than an instant.
+/// Until when a client reads what reaches a process that died: what it had not read by then goes with the process. To
+/// begin to read takes no time, but a moment in which nothing keeps it from reading has to be more than an instant.
 fn heard_until(history: &History, subscribed: &Asked, process: Origin, died: u64) -> u64 {
     let is_there = |asked: &&Asked| {
         let there = asked.process.map(|of| history.lineage(of));

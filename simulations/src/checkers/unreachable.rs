@@ -1,7 +1,9 @@
-//! A node that nobody can talk to costs the others nothing, once its links have been silent for as long as a death takes to be noticed.
+//! A node that nobody can talk to costs the others nothing, once its links have been silent for as long as a death
+//! takes to be noticed.
 //!
-//! Judged is what is asked where all nodes but one are quiet among themselves, and that one has for a while been dead, stopped, or cut off from each of them: by any
-//! protocol, in either direction. What waits for other nodes by its nature is not judged, nor what may rightly be refused.
+//! Judged is what is asked where all nodes but one are quiet among themselves, and that one has for a while been dead,
+//! stopped, or cut off from each of them: by any protocol, in either direction. What waits for other nodes by its
+//! nature is not judged, nor what may rightly be refused.
 
 use headcount::Command;
 
@@ -11,8 +13,8 @@ use crate::history::{Asked, History};
 use crate::model::words;
 use crate::plan::{Ask, Fault, HomeRequires, Via};
 
-/// A silent link is given up after four thirds of the detection time, and a second later all know that it is broken; a home waits for silent nodes for two
-/// seconds, and a promise lasts as long.
+/// A silent link is given up after four thirds of the detection time, and a second later all know that it is broken; a
+/// home waits for silent nodes for two seconds, and a promise lasts as long.
 const NOTICED_MS: u64 = 9_000;
 
 /// As long as a death takes to be noticed.

@@ -1,5 +1,5 @@
-//! Watching and tracking: at rest a client's copy, kept from changes alone, is what its node shows; each change fits the copy before it; and under a topic are
-//! exactly the sessions that are tracked and whose processes live.
+//! Watching and tracking: at rest a client's copy, kept from changes alone, is what its node shows; each change fits
+//! the copy before it; and under a topic are exactly the sessions that are tracked and whose processes live.
 //!
 //! Nodes may differ for as long as they are not together, so the end is judged when they are.
 

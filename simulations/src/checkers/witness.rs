@@ -1,17 +1,18 @@
-//! G5: what is shown at the end is what section 5 of the design makes of what was written, and an order of the commands on one Redis
-//! explains it; and what a local command answered is what its node had seen.
+//! G5: what is shown at the end is what section 5 of the design makes of what was written, and an order of the commands
+//! on one Redis explains it; and what a local command answered is what its node had seen.
 //!
 //! Of each operation it is known which others its author knew. Three things follow, and are judged:
-//! (a) what is left at the end, exactly for sets, lists and increments, and up to the choice of the winner for values ([`crate::model::rows`]);
-//! (b) for each row with at most [`MOST_PERMUTED`] operations, some order in which nobody comes before what he had seen gives what is shown, on the model
-//! of one Redis ([`crate::model::redis`]);
-//! (c) answers, by (a) applied to what the node knew at the time.
+//! (a) what is left at the end, exactly for sets, lists and increments, and up to the choice of the winner for values
+//! ([`crate::model::rows`]); (b) for each row with at most [`MOST_PERMUTED`] operations, some order in which nobody
+//! comes before what he had seen gives what is shown, on the model of one Redis ([`crate::model::redis`]); (c) answers,
+//! by (a) applied to what the node knew at the time.
 //!
-//! Left out are keys of which the history does not say who had observed what: those with deadlines (an expiry is an operation of whoever
-//! emits it), with commands at homes (G6 judges them), with owned rows (a removal observes those only while it sees them; G2 and G3), with
-//! several types (the winner is by clock). What was written by a process that died so that nobody knows whether anybody has it may be there or not;
-//! and what was asked while a snapshot was loaded, whose rows are seen before the vector says so ([`super::ahead`]), may have observed more than
-//! is known: such a removal may have taken it away or not, and such an answer is not judged.
+//! Left out are keys of which the history does not say who had observed what: those with deadlines (an expiry is an
+//! operation of whoever emits it), with commands at homes (G6 judges them), with owned rows (a removal observes those
+//! only while it sees them; G2 and G3), with several types (the winner is by clock). What was written by a process that
+//! died so that nobody knows whether anybody has it may be there or not; and what was asked while a snapshot was
+//! loaded, whose rows are seen before the vector says so ([`super::ahead`]), may have observed more than is known: such
+//! a removal may have taken it away or not, and such an answer is not judged.
 
 use std::collections::BTreeMap;
 

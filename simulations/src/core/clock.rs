@@ -1,6 +1,7 @@
 //! The wall clocks of the core world's machines.
 //!
-//! All run by the world's one virtual time; each may be ahead of it or behind. Invariant: nothing but the world moves them.
+//! All run by the world's one virtual time; each may be ahead of it or behind. Invariant: nothing but the world moves
+//! them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};

@@ -1,7 +1,9 @@
 //! Connections between machines: two ends, and what is under way in each direction.
 //!
-//! Order is kept in each direction: nothing arrives before what was sent earlier. What is sent while the wire is cut waits here, as TCP's
-//! unacknowledged bytes do; and so does what is in a narrow place, because that may become wide before it is through. A connection is forgotten when its end has arrived; whoever still names it by its [`ConnectionId`] names nothing.
+//! Order is kept in each direction: nothing arrives before what was sent earlier. What is sent while the wire is cut
+//! waits here, as TCP's unacknowledged bytes do; and so does what is in a narrow place, because that may become wide
+//! before it is through. A connection is forgotten when its end has arrived; whoever still names it by its
+//! [`ConnectionId`] names nothing.
 
 use std::collections::VecDeque;
 

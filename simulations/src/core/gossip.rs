@@ -1,9 +1,11 @@
 //! A stand-in for chitchat: the members that a node has heard of, and those that it holds for alive.
 //!
-//! Each round a node sends its table (the latest heartbeat that it knows of each incarnation) to three others, and they answer with theirs, as
-//! chitchat does with its digests; each message is a heartbeat too. A failure detector of the same kind and settings as chitchat's makes the
-//! live set from it. Contents do not travel: a node that knows a heartbeat knows what its sender had said by then, and whether it had left, which is the lowest bit of
-//! the heartbeat. What is left out: the limit of a datagram. Deterministic, because incarnations are numbers here and not keys of hash maps.
+//! Each round a node sends its table (the latest heartbeat that it knows of each incarnation) to three others, and they
+//! answer with theirs, as chitchat does with its digests; each message is a heartbeat too. A failure detector of the
+//! same kind and settings as chitchat's makes the live set from it. Contents do not travel: a node that knows a
+//! heartbeat knows what its sender had said by then, and whether it had left, which is the lowest bit of the heartbeat.
+//! What is left out: the limit of a datagram. Deterministic, because incarnations are numbers here and not keys of hash
+//! maps.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

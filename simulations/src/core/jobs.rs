@@ -1,8 +1,10 @@
-//! What clients run in processes: futures on handles, polled when something wakes them, in an order that is always the same.
+//! What clients run in processes: futures on handles, polled when something wakes them, in an order that is always the
+//! same.
 //!
-//! Handles use tokio's timers, so the jobs live in a runtime of their own whose clock stands still until the world moves it. It is moved
-//! only while there are jobs, in whole milliseconds, and stops where a timer wakes somebody. Invariants: a job is polled in its process's turns only;
-//! jobs that were woken are polled in the order in which they were.
+//! Handles use tokio's timers, so the jobs live in a runtime of their own whose clock stands still until the world
+//! moves it. It is moved only while there are jobs, in whole milliseconds, and stops where a timer wakes somebody.
+//! Invariants: a job is polled in its process's turns only; jobs that were woken are polled in the order in which they
+//! were.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -117,7 +119,8 @@ impl Jobs {
         }
     }
 
-    /// Lets the timers' clock run to `until_ms` since the world began, or to where it wakes somebody. Returns where it stands.
+    /// Lets the timers' clock run to `until_ms` since the world began, or to where it wakes somebody. Returns where it
+    /// stands.
     pub(crate) fn run_clock(&mut self, until_ms: u64) -> u64 {
         let Self { runtime, began, woken, .. } = self;
         let target = *began + Duration::from_millis(until_ms);

@@ -1,7 +1,7 @@
 //! A machine: an address, a clock, and the process that may run on it.
 //!
-//! While a process stands still, what comes to it waits here, as in the buffers of a kernel: all of a stream, and as many datagrams as
-//! a socket keeps. Its timers wait too, and fire late.
+//! While a process stands still, what comes to it waits here, as in the buffers of a kernel: all of a stream, and as
+//! many datagrams as a socket keeps. Its timers wait too, and fire late.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

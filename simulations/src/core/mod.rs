@@ -1,9 +1,10 @@
 //! The core world: the cores of whole nodes on simulated wires, driven by a queue of events.
 //!
-//! No socket, no task, no tick: time jumps from event to event, so that hours pass in seconds and hundreds of nodes fit. What a node decides is
-//! decided by the cores of production, that of the cluster and that of presence; here stands only what moves bytes and time between them. What is left
-//! out is chitchat itself, for which `gossip` stands in, and the bytes of frames' headers.
-//! Deterministic: one thread, one queue, two generators, no map whose order the seed does not fix.
+//! No socket, no task, no tick: time jumps from event to event, so that hours pass in seconds and hundreds of nodes
+//! fit. What a node decides is decided by the cores of production, that of the cluster and that of presence; here
+//! stands only what moves bytes and time between them. What is left out is chitchat itself, for which `gossip` stands
+//! in, and the bytes of frames' headers. Deterministic: one thread, one queue, two generators, no map whose order the
+//! seed does not fix.
 //!
 //! # Layout
 //! - `queue`, `event`: what will happen; `net`: what lies between machines

@@ -1,7 +1,7 @@
 //! What lies between machines: wires, connections, the queue of what is under way, and time.
 //!
-//! Processes send through it and are called by it. It decides when and whether something arrives, and counts; what it means is the
-//! processes' affair. All that is left to chance on the way is drawn from the one generator here.
+//! Processes send through it and are called by it. It decides when and whether something arrives, and counts; what it
+//! means is the processes' affair. All that is left to chance on the way is drawn from the one generator here.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -120,7 +120,8 @@ impl Net {
         }
     }
 
-    /// A wire is as wide as usual again: what was on its way through the narrow place is soon there. Returns whether it was narrow.
+    /// A wire is as wide as usual again: what was on its way through the narrow place is soon there. Returns whether it
+    /// was narrow.
     pub(crate) fn widen(&mut self, from: u32, to: u32) -> bool {
         if let Some(since) = self.wires.get_mut(&(from, to)).and_then(|wire| wire.streams_blocked_since.take()) {
             self.send_again(from, to, since);
@@ -315,8 +316,8 @@ impl Net {
         self.wires.values().any(|wire| wire.width.is_some())
     }
 
-    /// Since when an end has had no byte, given when it last read a whole piece: a piece on its way through a narrow place
-    /// is heard byte for byte.
+    /// Since when an end has had no byte, given when it last read a whole piece: a piece on its way through a narrow
+    /// place is heard byte for byte.
     pub(crate) fn silent_since(&self, end: End, last_read: u64) -> u64 {
         let Some(half) = self.connections.half(end.peer()) else { return last_read };
         let (from, until) = half.out.trickles;

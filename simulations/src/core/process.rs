@@ -1,7 +1,8 @@
 //! A node's process: the cores of production, moved by the world's network and time.
 //!
-//! It is called with what happens (a datagram, a piece of a connection, a timer) and acts on the [`Net`]. What the cluster's core wants is done
-//! here; what the presence layer wants is done by the [`Shell`]. Left out: the cap on incarnations, which is that of a datagram.
+//! It is called with what happens (a datagram, a piece of a connection, a timer) and acts on the [`Net`]. What the
+//! cluster's core wants is done here; what the presence layer wants is done by the [`Shell`]. Left out: the cap on
+//! incarnations, which is that of a datagram.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,7 +1,9 @@
-//! What the presence actor does, for a process of the core world: hands inputs to the state, and carries out what follows.
+//! What the presence actor does, for a process of the core world: hands inputs to the state, and carries out what
+//! follows.
 //!
-//! The state is behind the same [`Shared`] as in production, so that jobs reach it through real handles. One pump asks it under one
-//! hold of the lock for what goes out on all links. Work that would hold readers up is done in slices with other events in between.
+//! The state is behind the same [`Shared`] as in production, so that jobs reach it through real handles. One pump asks
+//! it under one hold of the lock for what goes out on all links. Work that would hold readers up is done in slices with
+//! other events in between.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

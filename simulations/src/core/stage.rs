@@ -114,7 +114,8 @@ impl Stage for CoreWorld {
         if process.is_none_or(|process| process.presence().is_none()) {
             return false;
         }
-        // The clock stops where somebody is woken, and may be behind when a process ended with somebody woken in it: its timers would all be over at once.
+        // The clock stops where somebody is woken, and may be behind when a process ended with somebody woken in it:
+        // its timers would all be over at once.
         let now = self.net.now / 1000;
         while self.jobs.run_clock(now) < now {
             self.poll_woken();

@@ -1,7 +1,7 @@
 //! What was delivered, as one number, and as lines when somebody asks for them beforehand.
 //!
-//! Two runs are the same history when the numbers are equal. When they are not, the lines tell where they part. Each delivery is mixed into
-//! the hash of all before it, so that order counts and nothing is kept.
+//! Two runs are the same history when the numbers are equal. When they are not, the lines tell where they part. Each
+//! delivery is mixed into the hash of all before it, so that order counts and nothing is kept.
 
 use std::fmt::Write;
 

@@ -1,7 +1,8 @@
 //! One direction between two machines, and what is wrong with it.
 //!
-//! A wire says what becomes of something that is sent now: it is lost, or arrives later than usual. It knows no connections and keeps nothing that
-//! is under way. The order within a connection, and what waits for a cut to end, are the connection's.
+//! A wire says what becomes of something that is sent now: it is lost, or arrives later than usual. It knows no
+//! connections and keeps nothing that is under way. The order within a connection, and what waits for a cut to end, are
+//! the connection's.
 
 use rand::rngs::SmallRng;
 use rand::{Rng, RngExt};

@@ -1,7 +1,7 @@
 //! Decisions that follow from a seed.
 //!
-//! Counted draws of [`derive`](crate::entropy::derive) and no generator of a library, so that a seed that once found a bug means the same plan
-//! after every upgrade of a dependency.
+//! Counted draws of [`derive`](crate::entropy::derive) and no generator of a library, so that a seed that once found a
+//! bug means the same plan after every upgrade of a dependency.
 
 use crate::entropy::derive;
 
@@ -35,7 +35,8 @@ impl Dice {
         low + self.below(high - low + 1)
     }
 
-    /// A number from `low`, which is not 0, to `high`, small ones as likely as large ones: each doubling has the same chance.
+    /// A number from `low`, which is not 0, to `high`, small ones as likely as large ones: each doubling has the same
+    /// chance.
     pub fn spread(&mut self, low: u64, high: u64) -> u64 {
         let doublings = (high as f64 / low as f64).log2();
         let share = self.below(1 << 32) as f64 / (1_u64 << 32) as f64;

@@ -1,7 +1,8 @@
 //! A plan in the making.
 //!
-//! Steps are written in any order, in pairs that belong together (a cut and its mending) or alone; finishing orders them and leaves out what
-//! would come after the storm, but for starts, which come at its end. What else a fault leaves behind is taken back by whoever plays the plan.
+//! Steps are written in any order, in pairs that belong together (a cut and its mending) or alone; finishing orders
+//! them and leaves out what would come after the storm, but for starts, which come at its end. What else a fault leaves
+//! behind is taken back by whoever plays the plan.
 
 use std::time::Duration;
 
@@ -17,15 +18,16 @@ pub struct Draft {
     pub nodes: usize,
     /// When clients and faults end, in milliseconds.
     pub storm_ms: u64,
-    /// What the nodes are configured with. A scenario's nodes give up the silent sooner than production's, so that the end of a
-    /// grace is inside most stories.
+    /// What the nodes are configured with. A scenario's nodes give up the silent sooner than production's, so that the
+    /// end of a grace is inside most stories.
     pub settings: Settings,
     scenario: &'static str,
     seed: u64,
     steps: Vec<Step>,
 }
 
-/// How long nodes have to come to rest beyond the grace: a death is noticed, history pruned, the forgetting of origins agreed upon.
+/// How long nodes have to come to rest beyond the grace: a death is noticed, history pruned, the forgetting of origins
+/// agreed upon.
 const CALM_MS: u64 = 60_000;
 
 impl Draft {

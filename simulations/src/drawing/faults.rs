@@ -1,8 +1,9 @@
 //! What goes wrong, and how badly: each seed's own weather.
 //!
-//! Swarm testing (Groce and others, ISSTA 2012): a history in which everything happens all the time is much like every other one,
-//! because faults mask each other (on a cluster that is always cut, no snapshot is ever loaded). So each seed draws which kinds of trouble it
-//! has at all, how often and how strong, and a swarm of seeds covers the combinations.
+//! Swarm testing (Groce and others, ISSTA 2012): a history in which everything happens all the time is much like every
+//! other one, because faults mask each other (on a cluster that is always cut, no snapshot is ever loaded). So each
+//! seed draws which kinds of trouble it has at all, how often and how strong, and a swarm of seeds covers the
+//! combinations.
 
 use super::{Dice, Draft};
 use crate::plan::Fault;
@@ -10,7 +11,8 @@ use crate::plan::Fault;
 /// A kind of trouble.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Trouble {
-    /// Datagrams are lost and pieces of streams late, on all links; or a filter drops all datagrams of a host, or all its streams.
+    /// Datagrams are lost and pieces of streams late, on all links; or a filter drops all datagrams of a host, or all
+    /// its streams.
     Loss,
     /// Datagrams come twice, on all links.
     Repetition,

@@ -1,9 +1,10 @@
 //! What clients do: few keys, so that they meet.
 //!
-//! Keys are named after what is done to them, because a checker can only judge what it knows the rules of: keys that never expire and never
-//! change their type have a serial witness; the keys of `any:` get everything, and only have to converge. Values, members and elements
-//! are unique (client and number), so that it can be told who wrote what is seen. A client stays with its node; those that block are apart,
-//! so that they hold nobody else up. Messages carry `client.number`, rising for each client.
+//! Keys are named after what is done to them, because a checker can only judge what it knows the rules of: keys that
+//! never expire and never change their type have a serial witness; the keys of `any:` get everything, and only have to
+//! converge. Values, members and elements are unique (client and number), so that it can be told who wrote what is
+//! seen. A client stays with its node; those that block are apart, so that they hold nobody else up. Messages carry
+//! `client.number`, rising for each client.
 
 use super::{Dice, Draft};
 use crate::plan::{Ask, Via};
@@ -107,7 +108,8 @@ impl Workload {
     }
 }
 
-/// Numbers for clients that each node has; the last ones are for those that block, and the one before them for who subscribes to patterns.
+/// Numbers for clients that each node has; the last ones are for those that block, and the one before them for who
+/// subscribes to patterns.
 const SLOTS: usize = 16;
 const PATTERN_SLOT: usize = 11;
 const FIRST_BLOCKING_SLOT: usize = 12;

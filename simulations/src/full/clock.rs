@@ -1,8 +1,9 @@
 //! Virtual time, and the wall clocks that run by it.
 //!
 //! Time passes only while the world steps. Within a step each machine runs on its own, so code on a machine reads the
-//! machine's time, and code outside (the story) reads the time of the last whole step. No clock of the operating system is ever asked:
-//! two runs of one seed read the same from every clock. Wall time is [`EPOCH`] plus virtual time plus the machine's skew.
+//! machine's time, and code outside (the story) reads the time of the last whole step. No clock of the operating system
+//! is ever asked: two runs of one seed read the same from every clock. Wall time is [`EPOCH`] plus virtual time plus
+//! the machine's skew.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};

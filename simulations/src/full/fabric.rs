@@ -1,10 +1,12 @@
-//! What lies between the machines: connections, datagrams under way, listening sockets, and who is cut off, stopped or without power.
+//! What lies between the machines: connections, datagrams under way, listening sockets, and who is cut off, stopped or
+//! without power.
 //!
-//! Everything that was sent waits here until it arrives, as a [route](super::route) decides; the sockets of [`network`](super::network) ask.
-//! Streams behave as TCP's do where a node can tell: bytes wait for a mended cut, a window bounds what is under way, the end of a
-//! connection comes after its bytes, a machine closes the connections of a process that died, and one without power says nothing; what
-//! is sent to a connection that nobody has any more is answered with a reset. turmoil's own sockets do less of this: there a
-//! cut loses bytes for good and no direction can be held.
+//! Everything that was sent waits here until it arrives, as a [route](super::route) decides; the sockets of
+//! [`network`](super::network) ask. Streams behave as TCP's do where a node can tell: bytes wait for a mended cut, a
+//! window bounds what is under way, the end of a connection comes after its bytes, a machine closes the connections of
+//! a process that died, and one without power says nothing; what is sent to a connection that nobody has any more is
+//! answered with a reset. turmoil's own sockets do less of this: there a cut loses bytes for good and no direction can
+//! be held.
 //!
 //! One lock, of one thread; wakers are called after it is free.
 

@@ -1,12 +1,14 @@
 //! A machine of a world, and the node that may run on it.
 //!
-//! The machine is always there, with its address and its clock; the process on it comes and goes. A process is a whole node, started
-//! by the same builder as in production, whose randomness follows from the seed, the machine and the number of the start, and the user's server, if
-//! there is one. The story's commands run on the machine too, as a game server's would, so that they see its time and its turn.
+//! The machine is always there, with its address and its clock; the process on it comes and goes. A process is a whole
+//! node, started by the same builder as in production, whose randomness follows from the seed, the machine and the
+//! number of the start, and the user's server, if there is one. The story's commands run on the machine too, as a game
+//! server's would, so that they see its time and its turn.
 //!
-//! All tasks of a process that are spawned locally live in a set of their own, which gets no turn while the process is stopped; time
-//! goes on meanwhile, so its timers are late afterwards. Tasks of `tokio::spawn` are not in that set. Of headcount's that is gossip,
-//! which stands still because its socket does; a server of one's own spawns with `spawn_local`.
+//! All tasks of a process that are spawned locally live in a set of their own, which gets no turn while the process is
+//! stopped; time goes on meanwhile, so its timers are late afterwards. Tasks of `tokio::spawn` are not in that set. Of
+//! headcount's that is gossip, which stands still because its socket does; a server of one's own spawns with
+//! `spawn_local`.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -139,7 +141,8 @@ impl Machine {
         process.as_ref().is_some_and(|process| process.jobs.send(Box::pin(job)).is_ok())
     }
 
-    /// Ends the user's server, as a `main` does that is told to leave: what it holds is dropped, and nothing is said about how it ended.
+    /// Ends the user's server, as a `main` does that is told to leave: what it holds is dropped, and nothing is said
+    /// about how it ended.
     pub(crate) fn end_server(&self) {
         if let Some(server) = self.inner.process.borrow().as_ref().and_then(|process| process.server.as_ref()) {
             server.abort();

@@ -1,8 +1,9 @@
 //! Counts the frames of a link in the bytes that are written to it.
 //!
-//! The production decoder keeps payloads; a counter needs the headers only, and has to know while a frame passes whether it belongs to a
-//! snapshot. A stream begins with one handshake message, after which there are frames. Where they are sealed, each sealed piece counts as a
-//! frame that belongs to no snapshot. A stream that is neither is counted as nothing.
+//! The production decoder keeps payloads; a counter needs the headers only, and has to know while a frame passes
+//! whether it belongs to a snapshot. A stream begins with one handshake message, after which there are frames. Where
+//! they are sealed, each sealed piece counts as a frame that belongs to no snapshot. A stream that is neither is
+//! counted as nothing.
 
 use headcount_cluster::Class;
 use headcount_cluster::link::frame::{CLASS_BYTES, HEADER_BYTES, header};

@@ -1,8 +1,8 @@
 //! The sockets of one machine: the cluster's seam to the network, over the fabric.
 //!
-//! A socket asks the fabric and waits for time or a waker; what passes and when is decided there. While the machine's process is stopped
-//! it receives nothing and sends no datagram, whichever task tries. This network resolves no names: seeds are
-//! given as `ip:port`.
+//! A socket asks the fabric and waits for time or a waker; what passes and when is decided there. While the machine's
+//! process is stopped it receives nothing and sends no datagram, whichever task tries. This network resolves no names:
+//! seeds are given as `ip:port`.
 
 use std::future::{Future, poll_fn};
 use std::io;

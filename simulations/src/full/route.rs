@@ -1,8 +1,8 @@
 //! One direction between two machines: what passes in it, and when it arrives.
 //!
-//! A route decides arrival times and losses; the [fabric](super::fabric) carries. Latency is drawn evenly between two bounds. Datagrams may be lost,
-//! come twice and overtake each other. Streams lose nothing, as TCP's do not: what a loss would have taken arrives later by the
-//! time of a retransmission, and what comes after it waits.
+//! A route decides arrival times and losses; the [fabric](super::fabric) carries. Latency is drawn evenly between two
+//! bounds. Datagrams may be lost, come twice and overtake each other. Streams lose nothing, as TCP's do not: what a
+//! loss would have taken arrives later by the time of a retransmission, and what comes after it waits.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,12 +1,13 @@
 //! The seeds with which a test runs its story.
 //!
-//! A test names the few seeds that it usually runs. A variable replaces them, to run more seeds or to repeat one, without a change of the test.
+//! A test names the few seeds that it usually runs. A variable replaces them, to run more seeds or to repeat one,
+//! without a change of the test.
 
 use std::env::VarError;
 use std::ops::Range;
 
-/// The variable that sets other seeds: `HEADCOUNT_SIMULATION_SEEDS=1..1000` for a range, `HEADCOUNT_SIMULATION_SEEDS=7` for one.
-/// `HEADCOUNT_SEEDS` is something else: the seed nodes of a node.
+/// The variable that sets other seeds: `HEADCOUNT_SIMULATION_SEEDS=1..1000` for a range, `HEADCOUNT_SIMULATION_SEEDS=7`
+/// for one. `HEADCOUNT_SEEDS` is something else: the seed nodes of a node.
 pub const SEEDS_VARIABLE: &str = "HEADCOUNT_SIMULATION_SEEDS";
 
 /// The seeds of this run: those of [`SEEDS_VARIABLE`] when it is set, otherwise `usual`.

@@ -1,8 +1,8 @@
 //! A game server of the user's own, and the [`Server`] that it gets.
 //!
-//! The server is a function that takes a [`Server`]. It runs anew in each process of its machine, once the node there listens, and ends with the
-//! process. It may depend only on its [`Server`] and on virtual time, or the same seed gives different histories:
-//! [`Simulation::run_twice`](super::Simulation::run_twice) finds that.
+//! The server is a function that takes a [`Server`]. It runs anew in each process of its machine, once the node there
+//! listens, and ends with the process. It may depend only on its [`Server`] and on virtual time, or the same seed gives
+//! different histories: [`Simulation::run_twice`](super::Simulation::run_twice) finds that.
 
 use std::error::Error;
 use std::fmt;

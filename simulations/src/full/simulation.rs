@@ -1,7 +1,7 @@
 //! The settings of a world, and the thread on which it runs.
 //!
-//! The seed decides everything random: delays, the order in which machines get their turn, jitter, incarnations, the order of maps. When a
-//! story fails, its seed is printed, and the same seed makes it fail again.
+//! The seed decides everything random: delays, the order in which machines get their turn, jitter, incarnations, the
+//! order of maps. When a story fails, its seed is printed, and the same seed makes it fail again.
 
 use std::fmt::Write;
 use std::ops::Range;
@@ -56,8 +56,8 @@ impl Simulation {
         Self::of(["n0", "n1", "n2"]).seed(seed)
     }
 
-    /// A world of machines with these names. Each can run one node, which has the same name. The first three are the seeds of all nodes. Use at
-    /// most about 20 machines, because each of them runs in each tick.
+    /// A world of machines with these names. Each can run one node, which has the same name. The first three are the
+    /// seeds of all nodes. Use at most about 20 machines, because each of them runs in each tick.
     ///
     /// # Panics
     /// When there is no name, or the same name twice.
@@ -77,10 +77,12 @@ impl Simulation {
         simulation.named(names)
     }
 
-    /// The world of a plan. Its nodes are named `n0`, `n1` and so on, and have been started. Of its trace it keeps only the hash.
+    /// The world of a plan. Its nodes are named `n0`, `n1` and so on, and have been started. Of its trace it keeps only
+    /// the hash.
     ///
     /// # Panics
-    /// When the plan has no nodes, or its shortest latency is longer than its longest. [`Plan::check`] finds both beforehand.
+    /// When the plan has no nodes, or its shortest latency is longer than its longest. [`Plan::check`] finds both
+    /// beforehand.
     #[track_caller]
     pub fn of_plan(plan: &Plan) -> Self {
         let mut simulation = Self::new(plan.seed).nodes(plan.nodes);
@@ -122,14 +124,15 @@ impl Simulation {
         self
     }
 
-    /// Changes the configuration of all nodes. The machines decide names and addresses, so changes to those have no effect.
+    /// Changes the configuration of all nodes. The machines decide names and addresses, so changes to those have no
+    /// effect.
     pub fn configure(mut self, change: impl FnOnce(&mut Config)) -> Self {
         change(&mut self.config);
         self
     }
 
-    /// The virtual time of one step, at least 1 ms. Longer steps run faster and are coarser: in one step two machines exchange at most one
-    /// request and its reply. Default 5 ms.
+    /// The virtual time of one step, at least 1 ms. Longer steps run faster and are coarser: in one step two machines
+    /// exchange at most one request and its reply. Default 5 ms.
     ///
     /// # Panics
     /// When `tick` is less than 1 ms.
@@ -150,8 +153,8 @@ impl Simulation {
         self
     }
 
-    /// A game server of your own. It runs on each node, anew at each start of the node. When it returns `Ok` its node runs on; when it returns an
-    /// error or panics, the simulation fails.
+    /// A game server of your own. It runs on each node, anew at each start of the node. When it returns `Ok` its node
+    /// runs on; when it returns an error or panics, the simulation fails.
     pub fn node<F>(mut self, server: impl Fn(Server) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = ServerResult> + 'static,
@@ -193,12 +196,14 @@ impl Simulation {
 
     /// Runs `story` twice, and returns the result of the first run.
     ///
-    /// Both runs must deliver the same messages at the same times. They differ when code on a node or in the story depends on anything but the
-    /// seed and virtual time: on the clocks, threads, files and sockets of the real machine, on the order of addresses in memory, or on
-    /// statics that outlive a run. The difference shows as soon as another node hears of it.
+    /// Both runs must deliver the same messages at the same times. They differ when code on a node or in the story
+    /// depends on anything but the seed and virtual time: on the clocks, threads, files and sockets of the real
+    /// machine, on the order of addresses in memory, or on statics that outlive a run. The difference shows as soon as
+    /// another node hears of it.
     ///
     /// # Panics
-    /// When the story panics, or the two runs differ. The message has the first difference, the events before it, and the usual causes.
+    /// When the story panics, or the two runs differ. The message has the first difference, the events before it, and
+    /// the usual causes.
     pub fn run_twice<T: Send>(mut self, story: impl Fn(&mut World) -> T + Send + Sync) -> T {
         self.keeps_trace = true;
         let seed = self.seed;

@@ -1,11 +1,14 @@
 //! The full world as a stage for plans.
 //!
-//! A plan's nodes are the machines by their numbers. Time comes in ticks, so a step of a plan happens at the first tick that is not before it. How
-//! faults differ from the real thing, or from the core world:
-//! - a pause stops the tasks and sockets of a process, not a task of `tokio::spawn` that needs neither; there is none in headcount
-//! - loss delays pieces of streams by 200 ms, 400 ms and so on; there is no congestion control, so the throughput does not fall
+//! A plan's nodes are the machines by their numbers. Time comes in ticks, so a step of a plan happens at the first tick
+//! that is not before it. How faults differ from the real thing, or from the core world:
+//! - a pause stops the tasks and sockets of a process, not a task of `tokio::spawn` that needs neither; there is none
+//!   in headcount
+//! - loss delays pieces of streams by 200 ms, 400 ms and so on; there is no congestion control, so the throughput does
+//!   not fall
 //! - a narrow route shapes each direction as one queue, and drops datagrams that would wait for more than a second
-//! - a broken snapshot resets the connection at the write that begins a frame of one; the bytes of that write are lost with it
+//! - a broken snapshot resets the connection at the write that begins a frame of one; the bytes of that write are lost
+//!   with it
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,8 +1,9 @@
 //! Everything that was delivered: each connection, stream segment and datagram, with its time and a hash of its bytes.
 //!
-//! Each read of a stream is one event, which may hold several frames of a link or a part of one. Two runs are the same history exactly when
-//! their traces are equal. Where they differ, [`Trace::first_difference`] shows the machine that first did something else; look there
-//! for a clock, a random number or the order of a map that does not follow from the seed.
+//! Each read of a stream is one event, which may hold several frames of a link or a part of one. Two runs are the same
+//! history exactly when their traces are equal. Where they differ, [`Trace::first_difference`] shows the machine that
+//! first did something else; look there for a clock, a random number or the order of a map that does not follow from
+//! the seed.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -66,7 +67,8 @@ impl Trace {
         self.hash
     }
 
-    /// The first difference between two traces: its index, and the event of each trace there. `None` when they are equal.
+    /// The first difference between two traces: its index, and the event of each trace there. `None` when they are
+    /// equal.
     pub fn first_difference(&self, other: &Self) -> Option<(usize, Option<Event>, Option<Event>)> {
         let longest = self.events.len().max(other.events.len());
         let at = |trace: &Self, place: usize| trace.events.get(place).copied();

@@ -1,13 +1,16 @@
 //! A running world: its time, its nodes and its faults.
 //!
-//! Only the story makes things happen. Time passes in steps, faults are injected between steps, and a wait steps until its condition holds.
-//! A wait has a deadline in virtual time. The deadline is generous, because a condition that holds earlier ends the wait.
+//! Only the story makes things happen. Time passes in steps, faults are injected between steps, and a wait steps until
+//! its condition holds. A wait has a deadline in virtual time. The deadline is generous, because a condition that holds
+//! earlier ends the wait.
 //!
-//! A node can be lost in two ways that its peers see differently. After a [`crash`](World::crash) the machine still answers for the dead
-//! process, so peers see their connections close. After [`power_off`](World::power_off) peers hear nothing any more. A
-//! [`pause`](World::pause) loses nothing: the process stands still while time goes on, as after SIGSTOP or while it is swapped out.
+//! A node can be lost in two ways that its peers see differently. After a [`crash`](World::crash) the machine still
+//! answers for the dead process, so peers see their connections close. After [`power_off`](World::power_off) peers hear
+//! nothing any more. A [`pause`](World::pause) loses nothing: the process stands still while time goes on, as after
+//! SIGSTOP or while it is swapped out.
 //!
-//! A call that names an unknown machine, or asks for something impossible, panics at the line of the story that made it.
+//! A call that names an unknown machine, or asks for something impossible, panics at the line of the story that made
+//! it.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -150,7 +153,8 @@ impl World {
         assert!(self.boot_machine(index), "{name} runs already");
     }
 
-    /// Kills a node's process without a goodbye. Its machine closes the connections of the process and refuses new ones.
+    /// Kills a node's process without a goodbye. Its machine closes the connections of the process and refuses new
+    /// ones.
     ///
     /// # Panics
     /// When the node does not run.
@@ -177,9 +181,9 @@ impl World {
         assert!(self.power_off_machine(index), "{name} does not run");
     }
 
-    /// Stops a node's process, as SIGSTOP does, until [`resume`](Self::resume). Its machine keeps the connections, but the process reads and
-    /// writes nothing, and its timers fire late. The sockets and all tasks of `spawn_local` stop; a task of `tokio::spawn` that uses neither
-    /// runs on.
+    /// Stops a node's process, as SIGSTOP does, until [`resume`](Self::resume). Its machine keeps the connections, but
+    /// the process reads and writes nothing, and its timers fire late. The sockets and all tasks of `spawn_local` stop;
+    /// a task of `tokio::spawn` that uses neither runs on.
     ///
     /// # Panics
     /// When the node does not run.
@@ -197,8 +201,8 @@ impl World {
         self.set_paused(index, false);
     }
 
-    /// Makes a node leave gracefully, as a program does on SIGTERM: its server is dropped, the node says goodbye, and the process ends. Returns
-    /// when the process has ended.
+    /// Makes a node leave gracefully, as a program does on SIGTERM: its server is dropped, the node says goodbye, and
+    /// the process ends. Returns when the process has ended.
     ///
     /// # Panics
     /// When the node does not run.
@@ -219,8 +223,8 @@ impl World {
         report
     }
 
-    /// Cuts two groups of machines off from each other; within each group the network stays as it is. Streams wait until the cut is mended or
-    /// they time out. Datagrams are lost.
+    /// Cuts two groups of machines off from each other; within each group the network stays as it is. Streams wait
+    /// until the cut is mended or they time out. Datagrams are lost.
     #[track_caller]
     pub fn partition(&mut self, one: &[&str], other: &[&str]) {
         self.note(format!("{} | {} are cut off from each other", one.join(" "), other.join(" ")));
@@ -230,7 +234,8 @@ impl World {
         }
     }
 
-    /// Cuts one direction between two groups: nothing from `from` reaches `to`, and `from` still receives what `to` sends.
+    /// Cuts one direction between two groups: nothing from `from` reaches `to`, and `from` still receives what `to`
+    /// sends.
     #[track_caller]
     pub fn partition_one_way(&mut self, from: &[&str], to: &[&str]) {
         self.note(format!("{} do not hear {} any more", to.join(" "), from.join(" ")));
@@ -248,7 +253,8 @@ impl World {
         self.fabric.set_cut(from, to, true);
     }
 
-    /// Mends one direction. Data that waited on connections arrives now, unless a side has timed out and closed its connection.
+    /// Mends one direction. Data that waited on connections arrives now, unless a side has timed out and closed its
+    /// connection.
     #[track_caller]
     pub fn mend(&mut self, from: &str, to: &str) {
         self.note(format!("{to} hears {from} again"));
@@ -256,7 +262,8 @@ impl World {
         self.fabric.set_cut(from, to, false);
     }
 
-    /// Sets the shortest and the longest latency from `from` to `to`. Datagrams can overtake each other when the two differ.
+    /// Sets the shortest and the longest latency from `from` to `to`. Datagrams can overtake each other when the two
+    /// differ.
     ///
     /// # Panics
     /// When the shortest is longer than the longest.
@@ -268,8 +275,8 @@ impl World {
         self.fabric.change(from, to, |route| route.slow_down(Some(bounds)));
     }
 
-    /// Loses this percentage of the datagrams from `from` to `to`. The same percentage of stream segments arrives late, as after a
-    /// retransmission.
+    /// Loses this percentage of the datagrams from `from` to `to`. The same percentage of stream segments arrives late,
+    /// as after a retransmission.
     ///
     /// # Panics
     /// When `percent` is more than 100.
@@ -293,13 +300,15 @@ impl World {
         self.fabric.change(from, to, |route| route.repeat(percent));
     }
 
-    /// Removes all faults of the network: nothing is cut, slow or lost any more. Machines without power and paused processes stay as they are.
+    /// Removes all faults of the network: nothing is cut, slow or lost any more. Machines without power and paused
+    /// processes stay as they are.
     pub fn heal(&mut self) {
         self.note("the network heals".to_owned());
         self.fabric.heal();
     }
 
-    /// Sets a machine's wall clock ahead of the true time by this many milliseconds, or behind it when negative. Each call makes the clock jump.
+    /// Sets a machine's wall clock ahead of the true time by this many milliseconds, or behind it when negative. Each
+    /// call makes the clock jump.
     #[track_caller]
     pub fn set_clock(&mut self, name: &str, ahead_ms: i64) {
         self.note(format!("{name}'s clock is set {ahead_ms:+} ms"));
@@ -368,8 +377,8 @@ impl World {
         self.machines.iter().filter(|machine| machine.node().is_some()).map(Machine::name).collect()
     }
 
-    /// Whether the cluster is at rest: all running nodes hold exactly each other for Up, are linked, have confirmed each other's writes, and
-    /// hold the same rows.
+    /// Whether the cluster is at rest: all running nodes hold exactly each other for Up, are linked, have confirmed
+    /// each other's writes, and hold the same rows.
     pub fn is_settled(&self) -> bool {
         let running = self.running();
         running.iter().all(|name| {

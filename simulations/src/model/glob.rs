@@ -1,4 +1,5 @@
-//! Which topics a pattern is for: `*` stands for any bytes, `?` for one, `[abc]` for one of these. What else Redis's patterns can say is in no plan.
+//! Which topics a pattern is for: `*` stands for any bytes, `?` for one, `[abc]` for one of these. What else Redis's
+//! patterns can say is in no plan.
 
 /// Whether a topic is one of a pattern's.
 pub(crate) fn matches(pattern: &[u8], topic: &[u8]) -> bool {

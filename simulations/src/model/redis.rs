@@ -1,6 +1,7 @@
 //! One key of a single Redis: what it holds after commands, one after the other.
 //!
-//! Only what the serial witness needs: no deadlines, no owners. A command on the wrong type or on what is no number changes nothing.
+//! Only what the serial witness needs: no deadlines, no owners. A command on the wrong type or on what is no number
+//! changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 

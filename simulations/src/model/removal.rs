@@ -1,9 +1,10 @@
 //! Which writes an operation takes away: what it names, as far as its author had observed it.
 //!
-//! Of each other author an operation says up to which number it takes what it names: the last write that was there. What its own author wrote before, it
-//! takes without saying so. So it may take something that its author had seen taken away already, and does wherever that earlier removal has not come:
-//! what its own author wrote, and what was written before something that was there. Anything else that its author had seen taken away it leaves to the
-//! earlier removal. What is there of what a node knows is [`super::rows`]' to say.
+//! Of each other author an operation says up to which number it takes what it names: the last write that was there.
+//! What its own author wrote before, it takes without saying so. So it may take something that its author had seen
+//! taken away already, and does wherever that earlier removal has not come: what its own author wrote, and what was
+//! written before something that was there. Anything else that its author had seen taken away it leaves to the earlier
+//! removal. What is there of what a node knows is [`super::rows`]' to say.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +25,8 @@ struct Named {
     there: Known,
 }
 
-/// Which writes an operation takes away, and whether it had observed them; of what earlier operations took away they say so already.
+/// Which writes an operation takes away, and whether it had observed them; of what earlier operations took away they
+/// say so already.
 pub(super) fn taken_away(
     operations: &[Operation],
     writes: &[Write],

@@ -1,11 +1,13 @@
-//! One key as DESIGN section 5 has it: what is there once some operations are known, given which of them had observed which.
+//! One key as DESIGN section 5 has it: what is there once some operations are known, given which of them had observed
+//! which.
 //!
-//! A write is there unless an operation that had observed it took it away. For members of sets and elements of lists that decides all; of a string
-//! or a field several values may be left, of which one shows, by clocks that the model does not know: so it says which may. The increments that nobody
-//! observed and took away count on top of whichever it is, when that is a number.
+//! A write is there unless an operation that had observed it took it away. For members of sets and elements of lists
+//! that decides all; of a string or a field several values may be left, of which one shows, by clocks that the model
+//! does not know: so it says which may. The increments that nobody observed and took away count on top of whichever it
+//! is, when that is a number.
 //!
-//! Where the history does not say whether an operation is known, or whether another had observed it, what is shown may be either way: so the model
-//! says what must be there and what may be.
+//! Where the history does not say whether an operation is known, or whether another had observed it, what is shown may
+//! be either way: so the model says what must be there and what may be.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,7 +61,8 @@ pub(crate) struct Operation {
     pub(crate) numbers: (u64, u64),
     /// What its author knew before.
     pub(crate) saw: Vector,
-    /// Whether it may have observed more than that, as while a snapshot is loaded: of what was written until it was carried out.
+    /// Whether it may have observed more than that, as while a snapshot is loaded: of what was written until it was
+    /// carried out.
     pub(crate) may_have_seen_more: bool,
     /// When it was asked for, and until when it was carried out.
     pub(crate) asked_at: u64,
@@ -225,8 +228,8 @@ impl Key {
         key
     }
 
-    /// Who counts on after having seen all that he had counted taken away begins anew, and says so with that increment: whoever knows it does not
-    /// show what he had counted before, whether the removal itself has come or not.
+    /// Who counts on after having seen all that he had counted taken away begins anew, and says so with that increment:
+    /// whoever knows it does not show what he had counted before, whether the removal itself has come or not.
     fn begin_anew(&mut self) {
         let mut counted: BTreeMap<(Origin, Bytes), Vec<usize>> = BTreeMap::new();
         for at in 0..self.writes.len() {
@@ -345,8 +348,8 @@ impl Key {
         Some(format!("{name:?} is {value:?}, and nothing is to be there: {}", self.story(name, known)))
     }
 
-    /// What was pushed at the right of what its author saw stays there, and the elements of a push stay together. Says nothing about a list in which
-    /// something is twice.
+    /// What was pushed at the right of what its author saw stays there, and the elements of a push stay together. Says
+    /// nothing about a list in which something is twice.
     fn order_fault(&self, elements: &[Bytes]) -> Option<String> {
         let place: BTreeMap<&Bytes, usize> = elements.iter().enumerate().map(|(at, element)| (element, at)).collect();
         if place.len() != elements.len() {
@@ -413,7 +416,8 @@ impl Key {
         format!("{skipped} more; {}", lines.join("; "))
     }
 
-    /// The operations that concern each row, as indices, and what of them does; of a string or a list there is one row, without a name.
+    /// The operations that concern each row, as indices, and what of them does; of a string or a list there is one row,
+    /// without a name.
     pub(crate) fn rows(&self) -> BTreeMap<Bytes, Vec<(usize, Command)>> {
         let mut rows: BTreeMap<Bytes, Vec<(usize, Command)>> = BTreeMap::new();
         if self.kind == Kind::List {
@@ -536,8 +540,8 @@ mod tests {
         }
     }
 
-    /// A and B count, C deletes what A counted, and A or D what is left. A node that heard of the second deletion, and not of C's,
-    /// answers rightly.
+    /// A and B count, C deletes what A counted, and A or D what is left. A node that heard of the second deletion, and
+    /// not of C's, answers rightly.
     #[test]
     fn a_removal_takes_what_its_own_author_wrote_though_he_had_seen_it_removed() {
         let (a, b, c, d) = (Origin(1), Origin(2), Origin(3), Origin(4));
@@ -557,7 +561,8 @@ mod tests {
         }
     }
 
-    /// A adds two members, B removes one of them, and C deletes the set: it says of A how far it had seen him, for all members.
+    /// A adds two members, B removes one of them, and C deletes the set: it says of A how far it had seen him, for all
+    /// members.
     #[test]
     fn a_removal_takes_what_was_written_before_something_that_was_there() {
         let (a, b, c) = (Origin(1), Origin(2), Origin(3));
@@ -575,7 +580,8 @@ mod tests {
         }
     }
 
-    /// A adds a member, B removes it, A adds another one or that one again, and removes both: what it does not find it does not name.
+    /// A adds a member, B removes it, A adds another one or that one again, and removes both: what it does not find it
+    /// does not name.
     #[test]
     fn a_removal_of_members_names_only_those_that_are_there() {
         let (a, b) = (Origin(1), Origin(2));

@@ -4,8 +4,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A change of the world for the worse, or back. Nodes are numbers; a fault of a node that is in no state for it (a crash of one that
-/// does not run) does nothing and is not counted. Directions are one-way: `from` speaks and `to` does not hear.
+/// A change of the world for the worse, or back. Nodes are numbers; a fault of a node that is in no state for it (a
+/// crash of one that does not run) does nothing and is not counted. Directions are one-way: `from` speaks and `to` does
+/// not hear.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs)] // A field is the node or the direction that the variant speaks of.
@@ -26,8 +27,8 @@ pub enum Fault {
     Cut { from: usize, to: usize },
     /// It passes again.
     Mend { from: usize, to: usize },
-    /// Of a hundred datagrams in this direction so many are lost, and as many pieces of streams arrive late, as after a retransmission. 100: a filter
-    /// drops datagrams, and streams pass as ever.
+    /// Of a hundred datagrams in this direction so many are lost, and as many pieces of streams arrive late, as after a
+    /// retransmission. 100: a filter drops datagrams, and streams pass as ever.
     Lose { from: usize, to: usize, percent: u8 },
     /// Of a hundred datagrams in this direction so many arrive twice.
     Repeat { from: usize, to: usize, percent: u8 },
@@ -35,7 +36,8 @@ pub enum Fault {
     Delay { from: usize, to: usize, min_ms: u32, max_ms: u32 },
     /// What is sent in this direction from now on arrives so much later, all at once.
     Clog { from: usize, to: usize, ms: u32 },
-    /// In this direction so many bytes pass in a second: outboxes fill. 0: a filter drops streams, and datagrams pass as ever.
+    /// In this direction so many bytes pass in a second: outboxes fill. 0: a filter drops streams, and datagrams pass
+    /// as ever.
     Narrow { from: usize, to: usize, bytes_per_second: u32 },
     /// As wide as ever.
     Widen { from: usize, to: usize },

@@ -1,9 +1,10 @@
 //! What happens in a world, as data: which nodes there are, what goes wrong and what clients ask, each at its time.
 //!
-//! A plan is complete: played twice it gives the same history, so it can be written to a file, handed on, replayed and made smaller.
-//! Nothing is drawn while it plays. Plans come from a scenario and a seed; what a seed draws is decided there and not here. Invariants:
-//! steps are in the order of their times, all of them before `storm_ms`; and a plan that ends with faults is healed by whoever plays
-//! it, so that every history ends with a calm in which all must come to rest. [`Plan::check`] says whether a plan from elsewhere keeps them.
+//! A plan is complete: played twice it gives the same history, so it can be written to a file, handed on, replayed and
+//! made smaller. Nothing is drawn while it plays. Plans come from a scenario and a seed; what a seed draws is decided
+//! there and not here. Invariants: steps are in the order of their times, all of them before `storm_ms`; and a plan
+//! that ends with faults is healed by whoever plays it, so that every history ends with a calm in which all must come
+//! to rest. [`Plan::check`] says whether a plan from elsewhere keeps them.
 
 mod ask;
 mod fault;

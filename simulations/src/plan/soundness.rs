@@ -1,7 +1,8 @@
 //! Whether a plan can be played: what is read from a file may have been written by hand.
 //!
-//! A plan that is played although it makes no sense gives a history of something else than it says, or breaks promises that nobody gave. So
-//! whoever takes a plan from elsewhere asks here first. What scenarios draw and what shrinking leaves is sound.
+//! A plan that is played although it makes no sense gives a history of something else than it says, or breaks promises
+//! that nobody gave. So whoever takes a plan from elsewhere asks here first. What scenarios draw and what shrinking
+//! leaves is sound.
 
 use std::fmt;
 

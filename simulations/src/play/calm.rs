@@ -1,8 +1,8 @@
 //! What is asked in the calm: of every node the same few things that a whole cluster has to do at once.
 //!
-//! Nothing of it is in a plan, so that every history ends with it, whatever was drawn. Asked is once clients have given up what they waited for, and early
-//! enough that all of it has come to rest again at the end. Each thing that may have to wait has a client of its own, but for calls to homes: a plan
-//! may let a node have only one of them open.
+//! Nothing of it is in a plan, so that every history ends with it, whatever was drawn. Asked is once clients have given
+//! up what they waited for, and early enough that all of it has come to rest again at the end. Each thing that may have
+//! to wait has a client of its own, but for calls to homes: a plan may let a node have only one of them open.
 
 use crate::plan::{Ask, Via};
 

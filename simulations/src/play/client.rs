@@ -1,7 +1,8 @@
 //! A client: somebody at a node who asks one thing after the other, and hears what it subscribed to.
 //!
-//! What a client does runs in the process's turns, so it stands still with it and ends with it. What the node knew before and what it wrote
-//! itself is noted around the first poll of a command: a local command is carried out there and then, and nothing else runs meanwhile.
+//! What a client does runs in the process's turns, so it stands still with it and ends with it. What the node knew
+//! before and what it wrote itself is noted around the first poll of a command: a local command is carried out there
+//! and then, and nothing else runs meanwhile.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -355,7 +356,8 @@ async fn observed<T>(
     index: usize,
     mut work: LocalBoxFuture<'static, T>,
 ) -> T {
-    // What the node has to do as a home, now that time has passed, it would do with the first write: that is not this command's.
+    // What the node has to do as a home, now that time has passed, it would do with the first write: that is not this
+    // command's.
     shared.write(|_, _| ());
     let (origin, saw, loading) = shared.read(|state, _| (state.origin(), known(state), state.is_loading()));
     let ready = shared.read(|state, _| state.ready().is_some());

@@ -1,14 +1,16 @@
 //! Who plays a plan: gives each step to the stage at its time, and writes down what comes of it.
 //!
-//! A `Player` decides nothing that a plan does not say, but for what a plan leaves to it: when to look, and how it ends. It looks at all nodes
-//! every virtual second, around each fault, and each gossip interval once the storm is over. Then all faults are healed and every process
-//! that does not run is started again, except on machines whose power went: those are dead for ever. Clients hear again what they did not read, and
-//! half way through the calm they give up what they still wait for; what they own stays. Then every node is asked once more, what a whole cluster
-//! has to do (`calm.rs`).
+//! A `Player` decides nothing that a plan does not say, but for what a plan leaves to it: when to look, and how it
+//! ends. It looks at all nodes every virtual second, around each fault, and each gossip interval once the storm is
+//! over. Then all faults are healed and every process that does not run is started again, except on machines whose
+//! power went: those are dead for ever. Clients hear again what they did not read, and half way through the calm they
+//! give up what they still wait for; what they own stays. Then every node is asked once more, what a whole cluster has
+//! to do (`calm.rs`).
 //!
-//! A client asks one thing after the other: while something is unanswered, whatever else its plan has it ask is left out, and not recorded. Not so
-//! what needs no answer: to stop or begin reading, to give up, to end a session (which gives up first, because a call in flight would
-//! keep the session alive). A client that turns to another node, or whose process died, begins anew: its subscriptions and its session end.
+//! A client asks one thing after the other: while something is unanswered, whatever else its plan has it ask is left
+//! out, and not recorded. Not so what needs no answer: to stop or begin reading, to give up, to end a session (which
+//! gives up first, because a call in flight would keep the session alive). A client that turns to another node, or
+//! whose process died, begins anew: its subscriptions and its session end.
 
 mod calm;
 mod client;

@@ -115,7 +115,8 @@ pub(super) fn see_all(look: &Look, keys: &Keys) -> Seen {
     Seen { authors, ..see(look, &keys.all, None) }
 }
 
-/// A number that is equal where the same rows are held. It takes a walk through all of them, unless nothing has changed.
+/// A number that is equal where the same rows are held. It takes a walk through all of them, unless nothing has
+/// changed.
 fn digest(state: &State, before: Option<&Seen>) -> u64 {
     let same = before.filter(|before| before.origin == state.origin() && before.changes == state.changes());
     same.map_or_else(|| state.digest(), |before| before.digest)

@@ -1,7 +1,9 @@
-//! A client that keeps a copy from what it is told: of a key's changes, or of the sessions that are present under a topic.
+//! A client that keeps a copy from what it is told: of a key's changes, or of the sessions that are present under a
+//! topic.
 //!
-//! The copy begins with what the node says is there, and follows the changes that the node reports; in the end it has to be what the node shows. The first report that does not
-//! fit the copy (another former value, a session that leaves and never came) is written down.
+//! The copy begins with what the node says is there, and follows the changes that the node reports; in the end it has
+//! to be what the node shows. The first report that does not fit the copy (another former value, a session that leaves
+//! and never came) is written down.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -10,7 +10,8 @@ use headcount_simulations::trial::Where;
 /// How many nodes a cluster may have that is drawn.
 const NODES: RangeInclusive<u64> = 2..=Plan::MOST_NODES as u64;
 
-/// Plays simulated clusters, one per seed, and checks what headcount promises; replays and shrinks the plans of those that fail
+/// Plays simulated clusters, one per seed, and checks what headcount promises; replays and shrinks the plans of those
+/// that fail
 #[derive(Debug, Parser)]
 #[command(name = "headcount-simulations", version, arg_required_else_help = true)]
 pub(super) struct Arguments {
@@ -62,7 +63,8 @@ pub(super) struct Story {
     /// For how many minutes of virtual time faults happen
     #[arg(long, default_value_t = 10, value_parser = whole::<u64>(1..=10_000))]
     pub(super) minutes: u64,
-    /// `core` plays only the state machines of the nodes, which is fast; `full` plays whole nodes on a simulated network
+    /// `core` plays only the state machines of the nodes, which is fast; `full` plays whole nodes on a simulated
+    /// network
     #[arg(long, value_enum, default_value_t = World::Core)]
     pub(super) world: World,
 }
@@ -114,7 +116,8 @@ pub(super) struct SwarmTask {
     /// For how many minutes of virtual time faults happen in each
     #[arg(long, default_value_t = 10, value_parser = whole::<u64>(1..=10_000))]
     pub(super) minutes: u64,
-    /// `core` plays only the state machines of the nodes, which is fast; `full` plays whole nodes on a simulated network
+    /// `core` plays only the state machines of the nodes, which is fast; `full` plays whole nodes on a simulated
+    /// network
     #[arg(long, value_enum, default_value_t = World::Core)]
     pub(super) world: World,
     /// How many seeds to play at the same time [default: the number of cores]

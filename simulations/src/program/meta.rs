@@ -1,7 +1,7 @@
 //! Whether a seed means one history: the same in any process, wherever and with whatever around it the process runs.
 //!
-//! Each history is played by two processes. The second has none of the first one's environment variables, others instead, and another
-//! directory; hashes and addresses differ between processes anyway.
+//! Each history is played by two processes. The second has none of the first one's environment variables, others
+//! instead, and another directory; hashes and addresses differ between processes anyway.
 
 use std::process::Command;
 

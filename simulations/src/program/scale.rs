@@ -1,7 +1,7 @@
 //! What a cluster costs as it grows: idle, for a write and until all have it, and for a join.
 //!
-//! Measured in the core world, where all that passes between nodes is counted. The law is a power of the number of nodes, fitted to the
-//! logarithms by least squares.
+//! Measured in the core world, where all that passes between nodes is counted. The law is a power of the number of
+//! nodes, fitted to the logarithms by least squares.
 
 use futures::FutureExt as _;
 use headcount::Presence as _;
@@ -178,7 +178,8 @@ fn write_some(world: &mut CoreWorld, nodes: usize, idle: &Carried) -> Result<(f6
     Ok((per_write(written.frames, idle.frames), per_write(written.frame_bytes, idle.frame_bytes)))
 }
 
-/// The last node leaves and starts again: how long until it is ready and linked with all, and the bytes that this costs all together.
+/// The last node leaves and starts again: how long until it is ready and linked with all, and the bytes that this costs
+/// all together.
 fn join(world: &mut CoreWorld, nodes: usize, idle: &Carried) -> Result<(u64, f64), Failure> {
     let node = nodes - 1;
     world.inject(&Fault::Leave { node });

@@ -1,7 +1,8 @@
 //! What the program says, line by line.
 //!
-//! A reader may go away before the end, as `head` does; then the program ends without another word. Its exit code is the one that shells
-//! show for a process that SIGPIPE ended, because the others speak of promises. Taking the signal itself instead would need `unsafe`.
+//! A reader may go away before the end, as `head` does; then the program ends without another word. Its exit code is
+//! the one that shells show for a process that SIGPIPE ended, because the others speak of promises. Taking the signal
+//! itself instead would need `unsafe`.
 
 use std::fmt;
 use std::io::{self, ErrorKind, Write};

@@ -189,8 +189,8 @@ fn seeds(task: &SwarmTask) -> Result<Seeds, Failure> {
     }))
 }
 
-/// Plays all, so many at a time, and tells each outcome and its place as it comes, for as long as `tell` wants more. Returns whether
-/// Ctrl-C ended it. What is being played at an early end is left behind.
+/// Plays all, so many at a time, and tells each outcome and its place as it comes, for as long as `tell` wants more.
+/// Returns whether Ctrl-C ended it. What is being played at an early end is left behind.
 fn play_all(seed: &Seeds, count: usize, jobs: usize, mut tell: impl FnMut(usize, &Outcome) -> bool) -> bool {
     let next = Arc::new(AtomicUsize::new(0));
     let (news, heard) = mpsc::channel();

@@ -1,8 +1,9 @@
 //! One page about one history: what was played, what the checkers say, when what happened.
 //!
-//! The page is one file that needs nothing else: no script, no font, no picture from elsewhere, so that it can be mailed, kept as an artifact
-//! of a build and opened years later. It follows the reader's light or dark, and a phone's width. Everything that comes from a history is
-//! escaped on its way in: `Page` takes text, and only this folder writes markup.
+//! The page is one file that needs nothing else: no script, no font, no picture from elsewhere, so that it can be
+//! mailed, kept as an artifact of a build and opened years later. It follows the reader's light or dark, and a phone's
+//! width. Everything that comes from a history is escaped on its way in: `Page` takes text, and only this folder writes
+//! markup.
 
 mod charts;
 mod page;
@@ -137,7 +138,8 @@ pub fn clock(ms: u64) -> String {
     format!("{:02}:{:02}.{:03}", ms / 60_000, ms / 1000 % 60, ms % 1000)
 }
 
-/// The page with a plot of how something grows with the number of nodes; `series` are named, each a list of (nodes, value).
+/// The page with a plot of how something grows with the number of nodes; `series` are named, each a list of (nodes,
+/// value).
 pub fn growth(title: &str, notes: &[String], series: &[(&str, Vec<(f64, f64)>)]) -> String {
     let mut page = Page::new(title);
     for (name, points) in series {

@@ -1,5 +1,5 @@
-//! One is cut off, in one direction or both, again and again, while all want the same locks and tickets: homes that nobody hears any more, callers that
-//! do not hear the answer and ask again, and views that change back.
+//! One is cut off, in one direction or both, again and again, while all want the same locks and tickets: homes that
+//! nobody hears any more, callers that do not hear the answer and ask again, and views that change back.
 
 use super::Scenario;
 use super::races::race;

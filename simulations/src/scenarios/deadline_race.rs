@@ -1,4 +1,5 @@
-//! Several give a key a life at the same moment, each another, or take it away; clocks are wrong, and links break meanwhile.
+//! Several give a key a life at the same moment, each another, or take it away; clocks are wrong, and links break
+//! meanwhile.
 
 use super::Scenario;
 use crate::drawing::{Activity, Draft, Workload};

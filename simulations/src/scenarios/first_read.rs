@@ -1,4 +1,5 @@
-//! Whoever starts is read from as soon as it says that it is ready, when the way to the others is long: what it then lacks is seen.
+//! Whoever starts is read from as soon as it says that it is ready, when the way to the others is long: what it then
+//! lacks is seen.
 
 use super::Scenario;
 use crate::drawing::{Activity, Draft, Workload};

@@ -1,4 +1,5 @@
-//! More is published than a narrow link can take, in large messages: what waits for a peer is bounded, stays in order, and what does not fit is dropped.
+//! More is published than a narrow link can take, in large messages: what waits for a peer is bounded, stays in order,
+//! and what does not fit is dropped.
 
 use super::Scenario;
 use crate::drawing::{Activity, Draft, Workload};
@@ -10,7 +11,8 @@ pub(super) const SCENARIO: Scenario =
 /// The first of the subscribers and of the publishers, one on each node.
 const SUBSCRIBERS: u32 = 900;
 const PUBLISHERS: u32 = 950;
-/// Messages of a flood, and their bytes: together more than a connection and the queue of a link take before anything waits for the peer.
+/// Messages of a flood, and their bytes: together more than a connection and the queue of a link take before anything
+/// waits for the peer.
 const MESSAGES: u64 = 40;
 const BYTES: usize = 160 * 1024;
 

@@ -1,4 +1,5 @@
-//! A filter lets one protocol of a host pass and not the other, in one direction or both, or the host sleeps, while everybody goes on playing.
+//! A filter lets one protocol of a host pass and not the other, in one direction or both, or the host sleeps, while
+//! everybody goes on playing.
 
 use super::Scenario;
 use crate::drawing::{Activity, Draft, Workload};

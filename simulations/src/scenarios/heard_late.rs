@@ -1,5 +1,5 @@
-//! Again and again nobody hears one until it is held for Down, and then all hear it again but one: those that are back with it have just promised themselves
-//! to homes among which it is not, and it asks them to let it be one.
+//! Again and again nobody hears one until it is held for Down, and then all hear it again but one: those that are back
+//! with it have just promised themselves to homes among which it is not, and it asks them to let it be one.
 
 use super::Scenario;
 use super::races::race;

@@ -1,4 +1,5 @@
-//! Single links break while all nodes are up, and logs are short: much is heard by way of others, in another order, and in snapshots.
+//! Single links break while all nodes are up, and logs are short: much is heard by way of others, in another order, and
+//! in snapshots.
 
 use super::Scenario;
 use crate::drawing::{Activity, Draft, Workload};

@@ -1,4 +1,5 @@
-//! A part is away for so long that the others give it up, and then it is there again, alive and with what it wrote meanwhile.
+//! A part is away for so long that the others give it up, and then it is there again, alive and with what it wrote
+//! meanwhile.
 
 use super::Scenario;
 use crate::drawing::{Activity, Draft, Workload};

@@ -1,7 +1,8 @@
 //! Stories by name: each is about one trouble, and tells it differently for each seed.
 //!
-//! A scenario makes a plan from a seed, a number of nodes and a length; the plan is all that the worlds get. `storm` is the one that knows
-//! no topic: each seed draws its own mix of everything. What a story says about itself is shown by `headcount-simulations list`.
+//! A scenario makes a plan from a seed, a number of nodes and a length; the plan is all that the worlds get. `storm` is
+//! the one that knows no topic: each seed draws its own mix of everything. What a story says about itself is shown by
+//! `headcount-simulations list`.
 
 mod big_room;
 mod clock_jump;

@@ -1,4 +1,5 @@
-//! Nodes leave in order just after they were given more than their links carry at once, while elements are on their way to them, and nothing else is wrong.
+//! Nodes leave in order just after they were given more than their links carry at once, while elements are on their way
+//! to them, and nothing else is wrong.
 
 use super::Scenario;
 use crate::drawing::{Activity, Draft, Workload};

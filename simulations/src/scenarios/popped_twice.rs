@@ -1,5 +1,5 @@
-//! Again and again nobody hears the home of a queue while all pop, so that the next home pops the same elements for others; most callers do not wait for
-//! long. Then all hear it again, but the next home later than the others.
+//! Again and again nobody hears the home of a queue while all pop, so that the next home pops the same elements for
+//! others; most callers do not wait for long. Then all hear it again, but the next home later than the others.
 
 use headcount_cluster::{NodeId, ring};
 
@@ -33,14 +33,15 @@ fn tell(draft: &mut Draft) {
         let client = (POPPERS + POPPERS_OF_NODE * next) as u32;
         draft.command(at - 1_500, client, next, Via::Shared, format!("RPUSH {queue} {turn}.a {turn}.b {turn}.c"));
 
-        // Either callers wait, and hear two homes when the next one has just begun to serve, or they have given up by then.
+        // Either callers wait, and hear two homes when the next one has just begun to serve, or they have given up by
+        // then.
         let are_patient = draft.dice.percent(50);
         let until = at + if are_patient { draft.dice.between(3_100, 4_300) } else { draft.dice.between(4_000, 6_500) };
         let later = until + draft.dice.between(800, 2_000);
         draft.silence(at, until, &[home], others);
         draft.silence(at, later, &[home], &[next]);
-        // What the next one pops for the patient is confirmed late. Of the impatient what the first one popped arrives while it is still held for Down, and
-        // the next one hears of it late.
+        // What the next one pops for the patient is confirmed late. Of the impatient what the first one popped arrives
+        // while it is still held for Down, and the next one hears of it late.
         let (slow, slow_back) = if are_patient { (500, 300) } else { (30, 350) };
         let (slow, slow_back) = (draft.dice.between(10, slow) as u32, draft.dice.between(10, slow_back) as u32);
         let (min_ms, max_ms) = draft.settings.latency_ms;

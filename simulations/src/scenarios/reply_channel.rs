@@ -1,4 +1,5 @@
-//! Subscribe to a channel of one's own, ask, and have the answer from a third node: the pattern that every remote call over topics is.
+//! Subscribe to a channel of one's own, ask, and have the answer from a third node: the pattern that every remote call
+//! over topics is.
 
 use super::Scenario;
 use crate::drawing::Draft;
@@ -19,7 +20,8 @@ fn tell(draft: &mut Draft) {
     }
     let mut slow = draft.dice.fork(4);
     if slow.percent(60) {
-        // What one says to another goes the long way all the time, while a third answers both at once: a request overtakes the word of who wants its answer.
+        // What one says to another goes the long way all the time, while a third answers both at once: a request
+        // overtakes the word of who wants its answer.
         let from = slow.index(draft.nodes);
         let to = (from + slow.between(1, draft.nodes as u64 - 1) as usize) % draft.nodes;
         draft.fault(1_000, Fault::Delay { from, to, min_ms: 300, max_ms: 450 });

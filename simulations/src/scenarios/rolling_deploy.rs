@@ -1,4 +1,5 @@
-//! All nodes are replaced one after the other while clients go on: what every release does. Some clients are at the same places under several owners.
+//! All nodes are replaced one after the other while clients go on: what every release does. Some clients are at the
+//! same places under several owners.
 
 use super::Scenario;
 use crate::drawing::{Draft, Workload};

@@ -1,4 +1,5 @@
-//! One node has everything, and all the others start at the same moment: what was given must not be given again by those that have not found it yet.
+//! One node has everything, and all the others start at the same moment: what was given must not be given again by
+//! those that have not found it yet.
 
 use super::Scenario;
 use crate::drawing::{Draft, Workload};

@@ -1,7 +1,8 @@
 //! What must happen sometimes: a swarm in which it never does tests less than it says.
 //!
-//! A checker finds nothing in a history in which nothing happens. So each history is asked what occurred in it, and a swarm that is large enough
-//! fails when something of this never did: a kind of fault that drew no blood, a snapshot that nobody loaded.
+//! A checker finds nothing in a history in which nothing happens. So each history is asked what occurred in it, and a
+//! swarm that is large enough fails when something of this never did: a kind of fault that drew no blood, a snapshot
+//! that nobody loaded.
 
 mod partitions;
 
@@ -266,7 +267,8 @@ fn of_asked(asked: &Asked) -> Vec<Occurrence> {
     occurred
 }
 
-/// Keys under `once:` are only ever set with a deadline: who finds nothing where the same node had something finds an expiry.
+/// Keys under `once:` are only ever set with a deadline: who finds nothing where the same node had something finds an
+/// expiry.
 fn at_some_time_expired(history: &History, counts: &mut BTreeMap<Occurrence, u64>) {
     let mut held: BTreeSet<(Origin, &str)> = BTreeSet::new();
     for asked in &history.asked {

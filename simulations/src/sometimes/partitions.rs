@@ -1,7 +1,8 @@
 //! Which partitions a plan has, and from when until when.
 //!
-//! Read off the plan's cuts and mends alone: whether somebody wanted to speak across them is counted elsewhere. Several cuts at once are one
-//! partition, whatever they were drawn as; what is cut between two nodes that hear each other through a third parts nobody.
+//! Read off the plan's cuts and mends alone: whether somebody wanted to speak across them is counted elsewhere. Several
+//! cuts at once are one partition, whatever they were drawn as; what is cut between two nodes that hear each other
+//! through a third parts nobody.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +13,8 @@ use crate::plan::{Fault, Plan};
 pub(super) struct Partition {
     /// How many nodes are on the smaller side.
     pub(super) smaller: usize,
-    /// Whether one side is heard by the other and does not hear it, or nodes otherwise do not hear whom they are heard by.
+    /// Whether one side is heard by the other and does not hear it, or nodes otherwise do not hear whom they are heard
+    /// by.
     pub(super) is_one_way: bool,
     pub(super) from_ms: u64,
     pub(super) until_ms: u64,
@@ -48,7 +50,8 @@ pub(super) fn of(plan: &Plan) -> Vec<Partition> {
     partitions
 }
 
-/// How many are on the smaller side, and whether one hears the other; `None` when all hear all, directly or through others.
+/// How many are on the smaller side, and whether one hears the other; `None` when all hear all, directly or through
+/// others.
 fn parted(cuts: &BTreeSet<(usize, usize)>, nodes: usize) -> Option<(usize, bool)> {
     let mut side = BTreeSet::from([0]);
     let mut next = vec![0];

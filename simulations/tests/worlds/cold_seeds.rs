@@ -1,4 +1,5 @@
-//! The seeds of a cluster are all started again at once, long after they died, while another node lived on and has given a lock.
+//! The seeds of a cluster are all started again at once, long after they died, while another node lived on and has
+//! given a lock.
 
 use std::time::Duration;
 

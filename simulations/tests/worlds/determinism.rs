@@ -1,8 +1,8 @@
 //! One seed, one history.
 //!
-//! The story has a bit of everything: commands of every type on three nodes, a partition with writes on both sides, a crash and a restart.
-//! It runs twice in one process, in two processes, and under another seed. The end state is checked as well, so that a
-//! story in which nothing happens cannot pass.
+//! The story has a bit of everything: commands of every type on three nodes, a partition with writes on both sides, a
+//! crash and a restart. It runs twice in one process, in two processes, and under another seed. The end state is
+//! checked as well, so that a story in which nothing happens cannot pass.
 
 use std::process::Command;
 

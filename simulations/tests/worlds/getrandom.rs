@@ -1,8 +1,9 @@
 //! What the interposition of `getrandom` rests on.
 //!
-//! Version 0.2 of the crate `getrandom` (that of rand 0.8) makes the system call itself, past the symbol that this crate takes over. One
-//! dependency that brings it back would make histories differ, rarely at first. So nothing that is simulated may depend on it. The TLS to a
-//! Redis does, and no Redis is simulated. `snow` could use `ring`, which is why the lock file has that; here it does not.
+//! Version 0.2 of the crate `getrandom` (that of rand 0.8) makes the system call itself, past the symbol that this
+//! crate takes over. One dependency that brings it back would make histories differ, rarely at first. So nothing that
+//! is simulated may depend on it. The TLS to a Redis does, and no Redis is simulated. `snow` could use `ring`, which is
+//! why the lock file has that; here it does not.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;

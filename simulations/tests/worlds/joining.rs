@@ -65,7 +65,8 @@ fn nodes_that_start_together_become_ready_in_any_case_and_agree() {
     }
 }
 
-/// The only seed's own list names nobody else: it was ready with nothing, and a home of everything, until the others had found it.
+/// The only seed's own list names nobody else: it was ready with nothing, and a home of everything, until the others
+/// had found it.
 #[test]
 fn the_only_seed_is_found_by_those_that_live_before_it_goes_on() {
     for seed in seeds(&[]) {

@@ -123,8 +123,8 @@ fn a_node_that_was_given_up_returns_under_a_new_incarnation_and_asserts_what_it_
     }
 }
 
-/// Each node calls the other while they are parted. Links that replaced each other would lose what was sent on them; that can happen only to the smaller
-/// name, when the calls cross within one round trip.
+/// Each node calls the other while they are parted. Links that replaced each other would lose what was sent on them;
+/// that can happen only to the smaller name, when the calls cross within one round trip.
 #[test]
 fn after_a_heal_the_nodes_agree_on_one_of_their_calls() {
     for seed in seeds(&[1, 2, 3]) {

@@ -1,7 +1,8 @@
 //! Which seeds a story is run with.
 //!
-//! Three by default, which find what any history shows. `HEADCOUNT_SIMULATION_SEEDS=1..1000` looks for what only some do, and
-//! `HEADCOUNT_SIMULATION_SEEDS=120` repeats one. A seed that once found a defect is kept in its story, as an extra.
+//! Three by default, which find what any history shows. `HEADCOUNT_SIMULATION_SEEDS=1..1000` looks for what only some
+//! do, and `HEADCOUNT_SIMULATION_SEEDS=120` repeats one. A seed that once found a defect is kept in its story, as an
+//! extra.
 
 use headcount_simulations::full::seeds::asked_for;
 

@@ -1,5 +1,5 @@
-//! Servers of a user's own: that they run with each process, that what goes wrong in them is told, and that one whose doings do not
-//! follow from the seed is found out.
+//! Servers of a user's own: that they run with each process, that what goes wrong in them is told, and that one whose
+//! doings do not follow from the seed is found out.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};

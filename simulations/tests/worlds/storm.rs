@@ -96,7 +96,8 @@ fn command(world: &mut World, name: &str, dice: &mut Dice, added: &mut Added) {
     });
 }
 
-/// Commands on few keys, so that they meet. A wrong type is an answer like another: two types may be created under one key.
+/// Commands on few keys, so that they meet. A wrong type is an answer like another: two types may be created under one
+/// key.
 async fn apply(presence: &ClusterPresence, kind: usize, key: &str, other: &str, amount: i64) {
     match kind {
         0 => drop(presence.incrby("never reset", amount).await),

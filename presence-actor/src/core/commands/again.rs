@@ -1,9 +1,9 @@
 //! Writing again what one has written: the commonest writes of all, in one step.
 //!
-//! A game server sets the same few fields, strings and members over and over. Where all that is stored there is its own row,
-//! of the same owner, in a key of one type without a deadline, the row stays and takes the new value, stamp and number. What
-//! the general path would find out about observations, types and expiry is known then: there is nothing to observe,
-//! nothing to bury and nobody to tell. Anything else is left to that path, with nothing changed.
+//! A game server sets the same few fields, strings and members over and over. Where all that is stored there is its own
+//! row, of the same owner, in a key of one type without a deadline, the row stays and takes the new value, stamp and
+//! number. What the general path would find out about observations, types and expiry is known then: there is nothing to
+//! observe, nothing to bury and nobody to tell. Anything else is left to that path, with nothing changed.
 //!
 //! Invariant: whichever path a write takes, rows, books, answer and the operation that peers hear of are the same.
 
@@ -50,8 +50,8 @@ impl State {
         self.again(owner, key, now, renew, || Action::Sadd { key: Raw(key), members: members(), owner })
     }
 
-    /// Lets `rewrite` change the row, when readers see what the owner writes and nobody here hears of the key. If it did, the
-    /// operation is numbered and kept for peers. Returns whether it did.
+    /// Lets `rewrite` change the row, when readers see what the owner writes and nobody here hears of the key. If it
+    /// did, the operation is numbered and kept for peers. Returns whether it did.
     fn again<'a>(
         &mut self,
         owner: Owner,

@@ -10,8 +10,8 @@ use crate::pubsub::direct::{Arrival, DirectMessage, Sent};
 use crate::pubsub::interest::Kind;
 
 impl State {
-    /// Makes this node a receiver of a direct topic. Returns the version of its interest that peers have to confirm before all of them
-    /// know.
+    /// Makes this node a receiver of a direct topic. Returns the version of its interest that peers have to confirm
+    /// before all of them know.
     ///
     /// # Errors
     /// [`Error::TooLarge`](crate::Error::TooLarge), [`Error::Closed`](crate::Error::Closed).

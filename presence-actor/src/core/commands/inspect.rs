@@ -87,7 +87,8 @@ impl State {
         })
     }
 
-    /// The names that came up most lately, with about how often in a second: keys that this node wrote, and topics that it published to.
+    /// The names that came up most lately, with about how often in a second: keys that this node wrote, and topics that
+    /// it published to.
     pub fn busiest(&self, most: usize) -> [Vec<(Bytes, f64)>; 2] {
         [&self.busiest_keys, &self.busiest_topics].map(|busiest| busiest.first(most, self.limits.gossip_interval))
     }

@@ -140,8 +140,8 @@ impl State {
         self.commit(now, Action::Del { key: Raw(key), seen });
     }
 
-    /// Removes the deadlines of a key whose data is gone. Whose operation took the data is not kept, so all that is known of those that live is observed: where
-    /// the data is still there, it does not lose its deadlines before.
+    /// Removes the deadlines of a key whose data is gone. Whose operation took the data is not kept, so all that is
+    /// known of those that live is observed: where the data is still there, it does not lose its deadlines before.
     pub(crate) fn remove_orphan(&mut self, key: &[u8], now: WallMs) {
         let mut observed = self.observe_key(key, now);
         let is_held = |(ix, _): &(OriginIx, _)| self.origins.standing(*ix) != Standing::Gone;

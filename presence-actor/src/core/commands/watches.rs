@@ -81,8 +81,8 @@ impl State {
         }
     }
 
-    /// Tells watchers of the keys whose deadline has passed. Before anything else is told of them, so that the author of the next
-    /// operation is not taken for who removed what had expired.
+    /// Tells watchers of the keys whose deadline has passed. Before anything else is told of them, so that the author
+    /// of the next operation is not taken for who removed what had expired.
     #[inline]
     pub(crate) fn tell_expired(&mut self, now: WallMs) {
         if !self.keyspace.watches.is_empty() {

@@ -1,16 +1,18 @@
 //! Which node is a key's home, and when that node may serve.
 //!
-//! A node's *view* is the set of nodes that it holds for Up, that are ready, and that all others can reach. A key's home is a function of the view.
+//! A node's *view* is the set of nodes that it holds for Up, that are ready, and that all others can reach. A key's
+//! home is a function of the view.
 //!
-//! A home serves only with the consent of every other node in its view, given within the last second. A node that consents promises to consent to
-//! no other view for longer than that, except to nodes that have left the old view themselves. So two views that share a node are never served
-//! at once, whatever each node believes.
+//! A home serves only with the consent of every other node in its view, given within the last second. A node that
+//! consents promises to consent to no other view for longer than that, except to nodes that have left the old view
+//! themselves. So two views that share a node are never served at once, whatever each node believes.
 //!
-//! A consent carries the version vector of the node that gives it, and the home waits until it knows all that these vectors cover: so it has seen
-//! what the home before it did. Writes of a former home that reached nobody have an earlier stamp ([`stamps`](super::stamps)).
+//! A consent carries the version vector of the node that gives it, and the home waits until it knows all that these
+//! vectors cover: so it has seen what the home before it did. Writes of a former home that reached nobody have an
+//! earlier stamp ([`stamps`](super::stamps)).
 //!
-//! Time is counted twice, in gossip rounds and by the clock. A promise counts only while it is young by both, and ends only when it is old by
-//! both: a clock that is set, and a process that is stopped, each move one of them.
+//! Time is counted twice, in gossip rounds and by the clock. A promise counts only while it is young by both, and ends
+//! only when it is old by both: a clock that is set, and a process that is stopped, each move one of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -144,7 +146,8 @@ impl State {
         xxhash_rust::xxh3::xxh3_64(&names)
     }
 
-    /// The origins of the view, sorted. It is asked for after each frame, and a map of a large cluster takes long to make.
+    /// The origins of the view, sorted. It is asked for after each frame, and a map of a large cluster takes long to
+    /// make.
     fn view_origins(&self) -> Vec<Origin> {
         let mut origins: Vec<Origin> = self.peers_in_view().map(|(origin, _)| origin).collect();
         if self.is_in_view() {
@@ -171,8 +174,8 @@ impl State {
         Moment { round: self.life.round(), at }
     }
 
-    /// How many nodes a majority is more than half of: those that are Up or Down, and those that were given up for their silence
-    /// not long ago and may go on without us.
+    /// How many nodes a majority is more than half of: those that are Up or Down, and those that were given up for
+    /// their silence not long ago and may go on without us.
     pub(crate) fn known_nodes(&self) -> usize {
         self.peers.len() + 1 + self.homed.missing.len()
     }
@@ -184,7 +187,8 @@ impl State {
         absent.into_iter().cloned().collect()
     }
 
-    /// A node that joins counts also nodes that it has never met, as the others do: a majority without them would be none.
+    /// A node that joins counts also nodes that it has never met, as the others do: a majority without them would be
+    /// none.
     pub(crate) fn count_absent(&mut self, absent: Vec<NodeId>) {
         if self.readiness.is_ready() || absent.is_empty() {
             return;
@@ -311,14 +315,16 @@ impl State {
         }
     }
 
-    /// Up to which stamp this node would write as a home while a consent may be used: by its own clock, and past those of earlier views.
+    /// Up to which stamp this node would write as a home while a consent may be used: by its own clock, and past those
+    /// of earlier views.
     fn latest_stamp(&self, view: u64, now: WallMs) -> Hlc {
         let by_clock = self.clock.peek(now).wall().plus_ms(LEASE.ms);
         let used = self.homed.agreement.stamps.used_before(view);
         Hlc::from_wall(by_clock).max(Hlc(used.0.saturating_add(MORE_STAMPS)))
     }
 
-    /// The stamp of something that this node writes as a home: later than all of earlier views, and not later than others have consented to.
+    /// The stamp of something that this node writes as a home: later than all of earlier views, and not later than
+    /// others have consented to.
     pub(crate) fn stamp_as_home(&mut self, now: WallMs) -> Hlc {
         let moment = self.moment(now);
         let agreement = &self.homed.agreement;

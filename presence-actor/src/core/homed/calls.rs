@@ -1,8 +1,8 @@
 //! The caller's side: calls on their way to a home, and what becomes of them.
 //!
-//! A call keeps its number wherever it is sent, so a home that knows its answer already does not carry it out again. An element that was popped
-//! for a call that has ended goes back to its list. So no element is lost when a caller gives up early, or when a home that was thought lost
-//! answers after another one has.
+//! A call keeps its number wherever it is sent, so a home that knows its answer already does not carry it out again. An
+//! element that was popped for a call that has ended goes back to its list. So no element is lost when a caller gives
+//! up early, or when a home that was thought lost answers after another one has.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,7 +55,8 @@ struct Call {
     asked: BTreeSet<Origin>,
     /// This node's last operation before the call.
     after: u64,
-    /// What it was answered, while more than half of the nodes are not yet known to have that: by several homes, when one was thought lost.
+    /// What it was answered, while more than half of the nodes are not yet known to have that: by several homes, when
+    /// one was thought lost.
     carried: Vec<(Carried, Back)>,
     /// What homes have said of that; it may come before the answer.
     words: BTreeMap<Origin, Word>,
@@ -65,7 +66,8 @@ struct Call {
 }
 
 impl Call {
-    /// Whether another node may have carried it out, and what is then done stays done. What this node has done it knows.
+    /// Whether another node may have carried it out, and what is then done stays done. What this node has done it
+    /// knows.
     fn may_be_done(&self, me: Origin) -> bool {
         self.asked.iter().any(|asked| *asked != me) && !self.takes()
     }
@@ -79,7 +81,8 @@ impl Call {
         self.carried.iter().any(|(carried, _)| carried.dot.is_some_and(|dot| dot.origin == home))
     }
 
-    /// Which answer its home has said to be had by more than half of the nodes. The word of one home says nothing of what another wrote.
+    /// Which answer its home has said to be had by more than half of the nodes. The word of one home says nothing of
+    /// what another wrote.
     fn confirmed(&self) -> Option<usize> {
         self.carried.iter().position(|(carried, _)| carried.dot.is_some_and(|dot| self.is_confirmed(dot)))
     }
@@ -88,7 +91,8 @@ impl Call {
         self.words.get(&dot.origin) == Some(&Word::Confirmed)
     }
 
-    /// Whether no answer that has come will be confirmed any more: all their homes have said so, or the one that was asked last.
+    /// Whether no answer that has come will be confirmed any more: all their homes have said so, or the one that was
+    /// asked last.
     fn has_lapsed(&self) -> bool {
         let has_said_so = |home: Origin| self.words.get(&home) == Some(&Word::Lapsed);
         !self.carried.is_empty()
@@ -111,7 +115,8 @@ pub(crate) enum Word {
 pub(crate) struct Calls {
     open: BTreeMap<u64, Call>,
     last_number: u64,
-    /// The origins under which this node has asked before, one for each time that it was given up and came back. What is taken for them is its own.
+    /// The origins under which this node has asked before, one for each time that it was given up and came back. What
+    /// is taken for them is its own.
     former: BTreeSet<Origin>,
     /// Which homes may have popped for which calls, and have not said yet whether they did.
     awaited: BTreeSet<(u64, Origin)>,
@@ -256,8 +261,8 @@ impl State {
         }
     }
 
-    /// What was sent to a peer may be lost: it is sent again once there is a link. The peer drops what it had not carried out, so of what was given up only
-    /// pops matter any more, which may have to go back.
+    /// What was sent to a peer may be lost: it is sent again once there is a link. The peer drops what it had not
+    /// carried out, so of what was given up only pops matter any more, which may have to go back.
     pub(super) fn reroute(&mut self, peer: Origin) {
         let mut over = Vec::new();
         for (number, call) in self.homed.calls.open.iter_mut().filter(|(_, call)| call.sent == Some(peer)) {
@@ -289,8 +294,8 @@ impl State {
         }
         let is_turned_away = matches!(outcome, Err(Refusal::NotHome | Refusal::Withdrawn)) && !call.given_up;
         if is_turned_away || !call.carried.is_empty() {
-            // The next round asks again: by then the two may see the same nodes. Where another home has answered with an operation, this one is to
-            // say what it thinks of that.
+            // The next round asks again: by then the two may see the same nodes. Where another home has answered with
+            // an operation, this one is to say what it thinks of that.
             call.sent = None;
             return;
         }
@@ -344,7 +349,8 @@ impl State {
         self.end_call(number, Ok(carried), back);
     }
 
-    /// Nobody will answer any more, or can tell whether the answer was given once. A popped element goes back, unless it was given to another.
+    /// Nobody will answer any more, or can tell whether the answer was given once. A popped element goes back, unless
+    /// it was given to another.
     fn end_lapsed(&mut self, number: u64) {
         let takes = self.homed.calls.open.get(&number).is_some_and(Call::takes);
         self.return_carried(number);
@@ -546,7 +552,8 @@ impl State {
         }
     }
 
-    /// The caller does not wait any longer. Says what is known of its command, once: a caller that was told, and then drops the call, gives it up again.
+    /// The caller does not wait any longer. Says what is known of its command, once: a caller that was told, and then
+    /// drops the call, gives it up again.
     pub(crate) fn give_up_call(&mut self, number: u64) -> Error {
         let me = self.origin();
         let open = self.homed.calls.open.get_mut(&number);
@@ -614,7 +621,8 @@ impl State {
         }
     }
 
-    /// This node goes on under a new origin: what was asked under the old one is not answered any more, and what is taken for it goes back.
+    /// This node goes on under a new origin: what was asked under the old one is not answered any more, and what is
+    /// taken for it goes back.
     pub(crate) fn forsake_calls(&mut self, old: Origin, now: WallMs) {
         let sent = self.homed.calls.open.iter().filter(|(_, call)| !call.asked.is_empty());
         let numbers: Vec<u64> = sent.map(|(number, _)| *number).collect();

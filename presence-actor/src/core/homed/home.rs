@@ -54,7 +54,8 @@ impl State {
         self.homed.parked.add(caller, Asked { number, command, after: 0, confirm: false });
     }
 
-    /// Whether a call is still to be carried out: it may have been, by the home before this one, and its answer have come since.
+    /// Whether a call is still to be carried out: it may have been, by the home before this one, and its answer have
+    /// come since.
     fn is_open(&mut self, caller: Origin, asked: &Asked) -> bool {
         if caller == self.origin() {
             let is_open = self.is_call_open(asked.number);
@@ -70,8 +71,8 @@ impl State {
         !is_answered && !self.homed.answered.is_settled(caller, asked.number)
     }
 
-    /// The answer came with the operation; what may be missing is the word that enough have it. Of what another home wrote, or this one
-    /// before its agreement lapsed, nobody can say that.
+    /// The answer came with the operation; what may be missing is the word that enough have it. Of what another home
+    /// wrote, or this one before its agreement lapsed, nobody can say that.
     fn tell_word_again(&mut self, caller: Origin, number: u64) {
         let frame = match self.homed.confirming.get(&(caller, number)) {
             Some(Confirming { done: false, .. }) => return,
@@ -154,8 +155,8 @@ impl State {
         self.homed.heard_of_progress = true;
     }
 
-    /// Tells callers whose operation enough nodes have while this node serves, and those for whom it is too late. That they have it is
-    /// remembered until the caller has heard.
+    /// Tells callers whose operation enough nodes have while this node serves, and those for whom it is too late. That
+    /// they have it is remembered until the caller has heard.
     pub(super) fn confirm_carried_out(&mut self, now: WallMs) {
         self.may_serve(now); // notices a lapse
         let lapses = self.homed.agreement.lapses();

@@ -1,14 +1,16 @@
 //! Commands whose answer must be unique in the cluster: pops, `SET NX`, compare-and-set, and counters where asked for.
 //!
-//! Each key has a *home*: rendezvous hashing picks it among the nodes that are Up and ready ([`agreement`]). A caller sends its command to the home
-//! ([`calls`]), and the home carries commands out one after the other on what it knows ([`home`]).
+//! Each key has a *home*: rendezvous hashing picks it among the nodes that are Up and ready ([`agreement`]). A caller
+//! sends its command to the home ([`calls`]), and the home carries commands out one after the other on what it knows
+//! ([`home`]).
 //!
-//! The home writes an ordinary operation of its stream, and the answer travels inside. A node that has applied the operation therefore knows the
-//! answer: a caller reads its own write, and a new home knows what the old one had answered. Each call has a number, and a home that finds the
-//! number answered does not carry the command out again.
+//! The home writes an ordinary operation of its stream, and the answer travels inside. A node that has applied the
+//! operation therefore knows the answer: a caller reads its own write, and a new home knows what the old one had
+//! answered. Each call has a number, and a home that finds the number answered does not carry the command out again.
 //!
-//! Nodes agree on the home, they do not assume it: a home serves only while all nodes of its view hold the same view, and have promised for a
-//! second at a time to hold no other. The resulting guarantees stand at [`Presence`](crate::Presence#commands-at-a-keys-home).
+//! Nodes agree on the home, they do not assume it: a home serves only while all nodes of its view hold the same view,
+//! and have promised for a second at a time to hold no other. The resulting guarantees stand at
+//! [`Presence`](crate::Presence#commands-at-a-keys-home).
 
 mod agreement;
 mod calls;
@@ -73,7 +75,8 @@ impl State {
     /// Other nodes may be Up and ready than before.
     pub(crate) fn view_changed(&mut self) {
         self.homed.view_touched = true;
-        // The home removes an expired key where the node that set the deadline is Gone. The home may be another now, and this node only since it is ready.
+        // The home removes an expired key where the node that set the deadline is Gone. The home may be another now,
+        // and this node only since it is ready.
         self.keyspace.deadlines.recheck_overdue();
         self.unsettle();
     }
@@ -84,8 +87,8 @@ impl State {
         is_untouched || self.homed.view_touched || self.homed.agreement.is_of(self.view_number())
     }
 
-    /// Does what calls and homes can do now; to be asked for after every input. Parked commands are carried out a slice at a
-    /// time.
+    /// Does what calls and homes can do now; to be asked for after every input. Parked commands are carried out a slice
+    /// at a time.
     pub fn settle(&mut self, now: WallMs) {
         let mut budget = self.portions.slice_rows;
         while std::mem::take(&mut self.homed.restless) || self.homed_has_work(now) && budget > 0 {
@@ -144,7 +147,8 @@ impl State {
         self.view_changed();
     }
 
-    /// What a gossip round brings: agreements are kept fresh while they are needed, and what could not be sent is tried again.
+    /// What a gossip round brings: agreements are kept fresh while they are needed, and what could not be sent is tried
+    /// again.
     pub(crate) fn homed_gossip(&mut self, now: WallMs) {
         self.begin_to_vote();
         self.refresh_agreement(now);
@@ -163,8 +167,8 @@ impl State {
         self.unsettle();
     }
 
-    /// This node leaves: it carries nothing out any more for others, and takes back what it asked for. What it promised and remembers it keeps for as
-    /// long as others may ask it.
+    /// This node leaves: it carries nothing out any more for others, and takes back what it asked for. What it promised
+    /// and remembers it keeps for as long as others may ask it.
     pub(crate) fn close_homed(&mut self) {
         self.homed.parked = Parking::default();
         self.close_waits();
@@ -176,7 +180,8 @@ impl State {
         self.homed.calls.are_over() && self.homed.returning.len() == 0
     }
 
-    /// Calls, blocked pops, waiters and answers that are held: zero when all is at rest. What is kept for the Gone does not count.
+    /// Calls, blocked pops, waiters and answers that are held: zero when all is at rest. What is kept for the Gone does
+    /// not count.
     pub(crate) fn open_calls(&self) -> usize {
         let homed = &self.homed;
         homed.calls.len()

@@ -2,9 +2,9 @@
 //!
 //! It is more than half of all known nodes, or, where the operator has named voters, more than half of the voters.
 //!
-//! A voter that was restarted has forgotten its promises and what it had confirmed. So it votes only once it knows what more than half of the
-//! voters know, or what all other voters know: then no node could know more. While nodes are configured with different voters, or a linked node
-//! runs a release without voters, both majorities are needed.
+//! A voter that was restarted has forgotten its promises and what it had confirmed. So it votes only once it knows what
+//! more than half of the voters know, or what all other voters know: then no node could know more. While nodes are
+//! configured with different voters, or a linked node runs a release without voters, both majorities are needed.
 
 use std::collections::BTreeMap;
 

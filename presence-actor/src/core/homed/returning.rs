@@ -1,10 +1,12 @@
 //! Elements on their way back: each was popped for a call of this node that nobody waits for any more.
 //!
-//! Where a majority is required, another home may have popped the same element, or may still do so. So this node asks all others, also the Down
-//! once they are back, for their pops of it. A node answers once it has applied the pop in question, after which it cannot pop the element any more.
+//! Where a majority is required, another home may have popped the same element, or may still do so. So this node asks
+//! all others, also the Down once they are back, for their pops of it. A node answers once it has applied the pop in
+//! question, after which it cannot pop the element any more.
 //!
-//! If the element was popped for several callers, the one with the lowest call puts it back, once all others have declined it. The others decline
-//! it and say so. A caller that is Gone may have received the element. [`answers`](crate::answers) remembers the pops.
+//! If the element was popped for several callers, the one with the lowest call puts it back, once all others have
+//! declined it. The others decline it and say so. A caller that is Gone may have received the element.
+//! [`answers`](crate::answers) remembers the pops.
 
 use std::collections::BTreeSet;
 
@@ -93,7 +95,8 @@ impl Returning {
         self.doubts().any(|doubt| doubt.element == element && doubt.number == number)
     }
 
-    /// Takes note of a pop, or of what became of it; returns whether there was room. Elements in doubt are not forgotten.
+    /// Takes note of a pop, or of what became of it; returns whether there was room. Elements in doubt are not
+    /// forgotten.
     fn note(&mut self, element: ElementKey, take: Take) -> bool {
         let Self { elements, taken } = self;
         let doubts = || elements.iter().filter_map(|returned| returned.doubt.as_ref());
@@ -102,7 +105,8 @@ impl Returning {
 }
 
 impl State {
-    /// An operation has taken an element, for a call. Returns where it goes if the caller is this node and does not take it.
+    /// An operation has taken an element, for a call. Returns where it goes if the caller is this node and does not
+    /// take it.
     pub(super) fn note_taken(&mut self, element: ElementKey, dot: Dot, call: Option<(Origin, u64)>) -> Back {
         if self.node.is_none() {
             return Back::Place(element); // there never is another home
@@ -164,7 +168,8 @@ impl State {
         }
     }
 
-    /// The others are told: this node may leave before they ask. What they hear is of all its calls, so all leave first.
+    /// The others are told: this node may leave before they ask. What they hear is of all its calls, so all leave
+    /// first.
     fn leave_to_others<'a>(&mut self, doubts: impl Iterator<Item = &'a Doubt>) {
         let mut told = BTreeSet::new();
         for Doubt { element, number, .. } in doubts {
@@ -211,9 +216,9 @@ impl State {
         }
     }
 
-    /// Whether all nodes that are Up or Down have said which pops there are, and with this node more than half of those that are known. A home
-    /// that has popped it itself, and is Down, is not waited for: it knew of no other pop, cannot pop it again, and its death is what brings
-    /// most elements here.
+    /// Whether all nodes that are Up or Down have said which pops there are, and with this node more than half of those
+    /// that are known. A home that has popped it itself, and is Down, is not waited for: it knew of no other pop,
+    /// cannot pop it again, and its death is what brings most elements here.
     fn have_all_said(&self, heard: &BTreeSet<Origin>, homes: &[Origin]) -> bool {
         let has_said = |(origin, peer): (&Origin, &Peer)| heard.contains(origin) || !peer.up && homes.contains(origin);
         self.quorum(|origin, _| heard.contains(&origin)).is_met() && self.peers.iter().all(has_said)
@@ -237,7 +242,8 @@ impl State {
         }
     }
 
-    /// Asks who else has popped the elements that are in doubt here, until all have answered and what became of each pop is known.
+    /// Asks who else has popped the elements that are in doubt here, until all have answered and what became of each
+    /// pop is known.
     pub(super) fn ask_who_took(&mut self) {
         let mut questions = Vec::new();
         for Doubt { element, dot, heard, .. } in self.homed.returning.doubts() {
@@ -252,8 +258,8 @@ impl State {
         }
     }
 
-    /// Somebody wants to know who took an element. A node that has not heard of the pop in question may still pop it itself: it will be asked
-    /// again.
+    /// Somebody wants to know who took an element. A node that has not heard of the pop in question may still pop it
+    /// itself: it will be asked again.
     pub(crate) fn handle_ask_taken(&mut self, from: Origin, element: ElementKey, by: Dot) {
         if self.origins.applied(by.origin) >= by.seq {
             self.tell_taken(from, element);

@@ -1,9 +1,10 @@
 //! The stamps under which homes write: a home of a later view writes later stamps, whatever the clocks say.
 //!
-//! Of concurrent values readers see the one with the latest stamp. A home that was cut off may have written values that reached nobody, and a
-//! lock that the next home grants must not lose to them at the heal. So a home that asks for consent says up to which stamp it would write. The
-//! node that consents remembers this, and tells homes of other views to write later stamps. A home with the consent of more than half of the
-//! nodes has asked at least one that had consented to the home before it.
+//! Of concurrent values readers see the one with the latest stamp. A home that was cut off may have written values that
+//! reached nobody, and a lock that the next home grants must not lose to them at the heal. So a home that asks for
+//! consent says up to which stamp it would write. The node that consents remembers this, and tells homes of other views
+//! to write later stamps. A home with the consent of more than half of the nodes has asked at least one that had
+//! consented to the home before it.
 //!
 //! No clock is moved: a clock that is far ahead pushes only the stamps of homes.
 

@@ -1,8 +1,10 @@
-//! Blocking pops: callers wait at the homes of their keys, and the caller that has waited longest gets the next element.
+//! Blocking pops: callers wait at the homes of their keys, and the caller that has waited longest gets the next
+//! element.
 //!
-//! A home that has an element *offers* it to the first caller in line, which then pops it by a call like any other. So all guarantees of pops
-//! hold here too. A caller that waits for keys of several homes takes the offer for the first of its keys and withdraws from the other homes. When
-//! homes change, the caller registers with the new ones. It keeps its place, because the line is ordered by when the waiting began.
+//! A home that has an element *offers* it to the first caller in line, which then pops it by a call like any other. So
+//! all guarantees of pops hold here too. A caller that waits for keys of several homes takes the offer for the first of
+//! its keys and withdraws from the other homes. When homes change, the caller registers with the new ones. It keeps its
+//! place, because the line is ordered by when the waiting began.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -177,7 +179,8 @@ impl State {
         }
     }
 
-    /// Takes the offer for the first key that has one, once the homes of the keys before it have said that they have none.
+    /// Takes the offer for the first key that has one, once the homes of the keys before it have said that they have
+    /// none.
     fn claim_offer(&mut self, number: u64) {
         let Some(wait) = self.homed.waits.waits.get(&number).filter(|wait| wait.claim.is_none()) else { return };
         let mut claimed = None;
@@ -211,12 +214,14 @@ impl State {
             }
             Err(error) if !matches!(error, Error::TryAgain(_)) => drop(self.finish_wait(number, Err(error))),
             Ok(_) | Err(_) if over => drop(self.finish_wait(number, Ok(None))),
-            // Somebody took it without waiting, or another home carried the claim out: the place in the line is taken anew.
+            // Somebody took it without waiting, or another home carried the claim out: the place in the line is taken
+            // anew.
             Ok(_) => {
                 wait.homes.remove(&home);
                 self.register_wait(number);
             }
-            // Not at once: a home that was too busy still is. Nor is a place kept there, which may be the home no more when it is tried again.
+            // Not at once: a home that was too busy still is. Nor is a place kept there, which may be the home no more
+            // when it is tried again.
             Err(_) => {
                 wait.homes.remove(&home);
                 self.send_homed(home, Frame::EndWait { number });
@@ -363,8 +368,9 @@ impl State {
         }
     }
 
-    /// A waiter came for what it was offered. Returns to its place in the line when there was nothing any more. A claim of before, which the caller has
-    /// forgotten, does not cost a place that was taken anew and that nothing is offered to.
+    /// A waiter came for what it was offered. Returns to its place in the line when there was nothing any more. A claim
+    /// of before, which the caller has forgotten, does not cost a place that was taken anew and that nothing is offered
+    /// to.
     pub(super) fn waiter_came(&mut self, caller: Origin, number: u64, taken: bool, now: WallMs) {
         if taken {
             let waiter = self.homed.waiters.by_call.get(&(caller, number));

@@ -1,12 +1,14 @@
 //! Messages that arrive before the writes that preceded them.
 //!
-//! On a link a message comes after its publisher's operations, but these may still wait here: for an operation of a third node, or for a
-//! snapshot. So a frame of messages names the publisher's last operation before it, and this node holds the messages until that operation is
-//! applied. A subscriber therefore finds what the publisher wrote before a message.
+//! On a link a message comes after its publisher's operations, but these may still wait here: for an operation of a
+//! third node, or for a snapshot. So a frame of messages names the publisher's last operation before it, and this node
+//! holds the messages until that operation is applied. A subscriber therefore finds what the publisher wrote before a
+//! message.
 //!
 //! A large message comes in parts, and is put together here first.
 //!
-//! The queue is bounded, as the queues to peers are. Messages that find no room, and those of a publisher that is Gone, are dropped and counted.
+//! The queue is bounded, as the queues to peers are. Messages that find no room, and those of a publisher that is Gone,
+//! are dropped and counted.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -105,7 +107,8 @@ impl State {
         self.note_dropped(from, queue.frames.iter().map(|frame| frame.count).sum());
     }
 
-    /// How many messages of each publisher were dropped here, because what was written before them did not come in time.
+    /// How many messages of each publisher were dropped here, because what was written before them did not come in
+    /// time.
     pub fn messages_dropped_of_peers(&self) -> impl Iterator<Item = (Origin, u64)> {
         self.early.dropped.iter().map(|(origin, count)| (*origin, *count))
     }

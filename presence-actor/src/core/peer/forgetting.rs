@@ -1,13 +1,14 @@
 //! Garbage collection of origins: when one that is Gone is forgotten, so that restarts do not make vectors grow.
 //!
-//! A node *retires* an origin that is Gone when it holds nothing of it: no row, no waiting or logged operation, no erasure to repeat, no spent
-//! contribution. Nodes tell each other which entries of their vectors are retired. A node forgets an origin when every peer that may come back
-//! has retired it at the same sequence number: then all of them know all of it, and none has a row that could come back. A retired origin stays
-//! retired, so the order of these reports does not matter.
+//! A node *retires* an origin that is Gone when it holds nothing of it: no row, no waiting or logged operation, no
+//! erasure to repeat, no spent contribution. Nodes tell each other which entries of their vectors are retired. A node
+//! forgets an origin when every peer that may come back has retired it at the same sequence number: then all of them
+//! know all of it, and none has a row that could come back. A retired origin stays retired, so the order of these
+//! reports does not matter.
 //!
-//! The trap: a log that outlives the origin. A joiner that is served from logs would get a row, and never the removal that the forgotten origin
-//! had written. So a batch of origins is forgotten only after all that the logs held when the batch began is pruned. A node that lacks any of
-//! that history needs a snapshot, which is right.
+//! The trap: a log that outlives the origin. A joiner that is served from logs would get a row, and never the removal
+//! that the forgotten origin had written. So a batch of origins is forgotten only after all that the logs held when the
+//! batch began is pruned. A node that lacks any of that history needs a snapshot, which is right.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -40,8 +41,8 @@ struct Batch {
 }
 
 impl State {
-    /// Somebody was given up who may come back, under a new name for what it was, with what it knew. Nothing is forgotten
-    /// for so long, and for [`SPENT_HOLD`] at most.
+    /// Somebody was given up who may come back, under a new name for what it was, with what it knew. Nothing is
+    /// forgotten for so long, and for [`SPENT_HOLD`] at most.
     pub(crate) fn hold(&mut self, silent: Origin, time: Duration) {
         let until = self.life.age().plus(time.min(SPENT_HOLD));
         let held = self.forgetting.silent.entry(silent).or_insert(until);
@@ -59,7 +60,8 @@ impl State {
         !self.forgetting.silent.is_empty()
     }
 
-    /// Whether a node may return that this one has never met: the author of something that it knows, or one that was absent when it joined.
+    /// Whether a node may return that this one has never met: the author of something that it knows, or one that was
+    /// absent when it joined.
     pub fn has_yet_to_meet(&self) -> bool {
         let is_stranger = |(ix, state): (OriginIx, &OriginState)| {
             ix != self.me && self.origins.standing(ix) != Standing::Gone && !self.peers.contains_key(&state.origin)
@@ -67,8 +69,8 @@ impl State {
         !self.homed.missing.is_empty() || self.origins.iter().any(is_stranger)
     }
 
-    /// Every Gone origin that is not forgotten, and for how many milliseconds its node may still return under another origin; zero if it may not. A joiner
-    /// waits as long, because all nodes that it joins may be gone before.
+    /// Every Gone origin that is not forgotten, and for how many milliseconds its node may still return under another
+    /// origin; zero if it may not. A joiner waits as long, because all nodes that it joins may be gone before.
     pub(crate) fn gone_and_held(&self) -> Vec<(Origin, u64)> {
         let never_met = self.forgetting.silent.keys().filter(|origin| self.origins.find(**origin).is_none()).copied();
         let gone = self.origins.gone().map(|(origin, _)| origin).chain(never_met);
@@ -153,8 +155,8 @@ impl State {
             && self.early_erasures.iter().all(|erasure| erasure.author != ix)
     }
 
-    /// What this node tells a peer that it knows. Of forgotten origins it speaks only to who speaks of them: a peer that has not
-    /// forgotten one waits to hear that this node is done with it.
+    /// What this node tells a peer that it knows. Of forgotten origins it speaks only to who speaks of them: a peer
+    /// that has not forgotten one waits to hear that this node is done with it.
     pub(crate) fn known_to(&self, peer: Origin) -> Known {
         let mut known = Known::default();
         for (ix, state) in self.origins.written() {

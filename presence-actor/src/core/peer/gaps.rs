@@ -1,7 +1,8 @@
 //! When this node's subscribers hear that messages of other nodes may be missing.
 //!
-//! A link that breaks may lose messages, and so does the time until the peer has heard again what this node wants to hear. The first gap is told at once, so
-//! that subscribers hear of it before they get messages of the next link. Links often break together, so further gaps follow once a second at most.
+//! A link that breaks may lose messages, and so does the time until the peer has heard again what this node wants to
+//! hear. The first gap is told at once, so that subscribers hear of it before they get messages of the next link. Links
+//! often break together, so further gaps follow once a second at most.
 
 use headcount_cluster::Origin;
 
@@ -30,7 +31,8 @@ impl Gaps {
 }
 
 impl State {
-    /// A link broke: messages of its peer may be lost, and may be until the peer has heard again what this node wants to hear.
+    /// A link broke: messages of its peer may be lost, and may be until the peer has heard again what this node wants
+    /// to hear.
     pub(crate) fn miss_messages_of(&mut self, peer: Origin) {
         if let Some(peer) = self.peers.get_mut(peer).filter(|peer| peer.is_linked()) {
             peer.broken_links += 1;

@@ -1,4 +1,5 @@
-//! Loading a snapshot: first this node receives all of it, then merges it in slices ([`merge`](super::merge)), and at last joins the vectors.
+//! Loading a snapshot: first this node receives all of it, then merges it in slices ([`merge`](super::merge)), and at
+//! last joins the vectors.
 //!
 //! Until the last chunk has come nothing is touched, so a server that dies half-way costs nothing.
 
@@ -74,8 +75,8 @@ impl Loading {
 }
 
 impl State {
-    /// A peer's log does not reach back to where this node stood when it sent the pull with this number, be it not the last: a peer that is far away answers
-    /// after the next was sent.
+    /// A peer's log does not reach back to where this node stood when it sent the pull with this number, be it not the
+    /// last: a peer that is far away answers after the next was sent.
     pub(crate) fn handle_beyond_log(&mut self, from: Origin, number: u64) {
         let asked = self.peers.get(&from).is_some_and(|peer| peer.link.pulled.is_some_and(|last| number <= last));
         // An answer to a pull from before the last snapshot speaks of what that has brought.

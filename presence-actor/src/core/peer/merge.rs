@@ -1,10 +1,11 @@
 //! Merging a snapshot into what is here: row by row, and then what the snapshot lacks.
 //!
-//! Each row is judged: one that is here already stays; one whose dot this node's vector covers was removed here and stays away; others are added. At the
-//! end this node sweeps the rows that the snapshot lacks though its vector covers them, because they were removed there.
+//! Each row is judged: one that is here already stays; one whose dot this node's vector covers was removed here and
+//! stays away; others are added. At the end this node sweeps the rows that the snapshot lacks though its vector covers
+//! them, because they were removed there.
 //!
-//! Operations go on being applied meanwhile, and one that the snapshot's vector covers may add such a row behind the sweep; when the vector is joined, its
-//! removal counts as known and never comes. So such places are swept again.
+//! Operations go on being applied meanwhile, and one that the snapshot's vector covers may add such a row behind the
+//! sweep; when the vector is joined, its removal counts as known and never comes. So such places are swept again.
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
@@ -177,8 +178,8 @@ impl State {
         }
     }
 
-    /// A row's tag with this node's index, and whether the vector covers it; `None` when its owner is Gone, or when this node
-    /// would have written it and has not: none of its operations could remove that.
+    /// A row's tag with this node's index, and whether the vector covers it; `None` when its owner is Gone, or when
+    /// this node would have written it and has not: none of its operations could remove that.
     fn admit(&mut self, tag: WireTag) -> Option<(Tag, bool)> {
         let origin = self.origins.intern(tag.origin, self.life.age());
         let known = self.origins.get(origin).applied >= tag.seq;

@@ -63,7 +63,8 @@ pub(crate) struct Peer {
     /// Whether the membership says Up; Down otherwise.
     pub(crate) up: bool,
     pub(crate) link: PeerLink,
-    /// How many links with it broke since it last heard what this node wants to hear. Messages of it may be lost until it does.
+    /// How many links with it broke since it last heard what this node wants to hear. Messages of it may be lost until
+    /// it does.
     pub(crate) broken_links: u32,
     pub(crate) elector: Elector,
     /// Whether the peer says that it is ready.
@@ -140,7 +141,8 @@ impl Peer {
         vector.dots.iter().all(|(origin, seq)| self.vector.get(origin).is_some_and(|known| known >= seq))
     }
 
-    /// Whether the peer is done with an origin, and had it up to the same number. One without operations is in no vector.
+    /// Whether the peer is done with an origin, and had it up to the same number. One without operations is in no
+    /// vector.
     pub(crate) fn has_retired(&self, origin: Origin, seq: u64) -> bool {
         let known = if seq == 0 { &self.vector } else { &self.retired };
         known.get(&origin).copied().unwrap_or(0) == seq
@@ -180,7 +182,8 @@ impl Peer {
 }
 
 impl State {
-    /// A link to a member is there, on which it speaks this version of the protocol: what was under way on an earlier one is void.
+    /// A link to a member is there, on which it speaks this version of the protocol: what was under way on an earlier
+    /// one is void.
     pub fn handle_link_up(&mut self, member: &Member, version: u16) {
         if self.origins.is_gone(member.origin()) {
             return;
@@ -281,8 +284,8 @@ impl State {
         self.peers.iter().filter(|(_, peer)| peer.is_linked()).map(|(origin, _)| *origin).collect()
     }
 
-    /// Whether a peer can be waited for: it is Up and has a link, or may have its first one soon. A peer that has just died, or that no link leads to, holds
-    /// nobody up.
+    /// Whether a peer can be waited for: it is Up and has a link, or may have its first one soon. A peer that has just
+    /// died, or that no link leads to, holds nobody up.
     pub(crate) fn is_in_reach(&self, peer: &Peer) -> bool {
         peer.up && (peer.is_linked() || self.life.round() < peer.link.awaited_until)
     }

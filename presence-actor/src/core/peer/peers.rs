@@ -1,8 +1,8 @@
 //! The peers that a node knows, and which of them may have something to be sent.
 //!
-//! After each frame a shell asks which peers are owed something, and in a large cluster hardly any is. So this type notes every peer that is
-//! changed, and looks only at those. Invariant: a peer that is owed something is noted. It can only be changed through this type, and a write of
-//! this node notes all peers.
+//! After each frame a shell asks which peers are owed something, and in a large cluster hardly any is. So this type
+//! notes every peer that is changed, and looks only at those. Invariant: a peer that is owed something is noted. It can
+//! only be changed through this type, and a write of this node notes all peers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;

@@ -24,8 +24,8 @@ pub(crate) struct Pulls {
 }
 
 impl Pulls {
-    /// A peer has operations of an origin up to `target`, which this node lacks. It waits for them until the next round, because they are
-    /// probably on their way.
+    /// A peer has operations of an origin up to `target`, which this node lacks. It waits for them until the next
+    /// round, because they are probably on their way.
     pub(crate) fn note_lag(&mut self, origin: Origin, target: u64, from: Origin, round: u64) {
         self.lags.entry(origin).or_insert(Lag { target, from, round });
     }

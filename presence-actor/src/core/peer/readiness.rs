@@ -1,11 +1,12 @@
 //! When a node has what the cluster knew as it joined.
 //!
-//! A node is ready when it has caught up with what a ready peer knew at their first contact, and has met all nodes that this peer knew, so that
-//! they know its subscriptions. A node that finds no ready peer may be the first.
+//! A node is ready when it has caught up with what a ready peer knew at their first contact, and has met all nodes that
+//! this peer knew, so that they know its subscriptions. A node that finds no ready peer may be the first.
 //!
-//! When several start at once and none is ready, the one with the smallest name becomes the first, and the others catch up with it. It waits
-//! before that: after all seeds have died, the surviving nodes look for the seeds' successors and need time to find them. Being first too early
-//! loses no data, because nodes merge whenever they meet. But readers were told "ready" too soon, and until the merge a key has two homes.
+//! When several start at once and none is ready, the one with the smallest name becomes the first, and the others catch
+//! up with it. It waits before that: after all seeds have died, the surviving nodes look for the seeds' successors and
+//! need time to find them. Being first too early loses no data, because nodes merge whenever they meet. But readers
+//! were told "ready" too soon, and until the merge a key has two homes.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -33,8 +34,8 @@ pub enum ReadyBy {
         /// The peer.
         peer: NodeId,
     },
-    /// It is the first node of the cluster: it has no seeds, or it started together with other nodes, and no older node found them within fifteen
-    /// gossip intervals.
+    /// It is the first node of the cluster: it has no seeds, or it started together with other nodes, and no older node
+    /// found them within fifteen gossip intervals.
     First,
     /// It reached none of its seeds in time, or all that it had reached have left.
     Alone {
@@ -172,8 +173,8 @@ impl State {
         }
     }
 
-    /// Whether a voter that is ready otherwise should vote first: an operator who restarts voters one after the other waits for `ready`. Not for long, because it may need
-    /// voters that do not run.
+    /// Whether a voter that is ready otherwise should vote first: an operator who restarts voters one after the other
+    /// waits for `ready`. Not for long, because it may need voters that do not run.
     fn waits_to_vote(&mut self) -> bool {
         if !self.is_silent_voter() {
             return false;

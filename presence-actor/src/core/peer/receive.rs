@@ -1,6 +1,7 @@
 //! What a peer sent, and what follows from it.
 //!
-//! Garbage is an error that names the reason; what was understood before it stays applied, because each operation is whole.
+//! Garbage is an error that names the reason; what was understood before it stays applied, because each operation is
+//! whole.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -167,8 +168,8 @@ impl State {
         self.unsettle();
     }
 
-    /// A peer says who is Gone, and for how many milliseconds each may still come back that was given up for its silence. That is heeded for whom this
-    /// node has never met too: those who have may all be gone when it comes back.
+    /// A peer says who is Gone, and for how many milliseconds each may still come back that was given up for its
+    /// silence. That is heeded for whom this node has never met too: those who have may all be gone when it comes back.
     fn hear_of_gone(&mut self, gone: Vec<(Origin, u64)>, now: WallMs) {
         let (silent, ended): (Vec<_>, Vec<_>) = gone.into_iter().partition(|(_, held_ms)| *held_ms > 0);
         for (origin, held_ms) in &silent {
@@ -194,8 +195,9 @@ impl State {
                 // to come, and it wants its goodbye confirmed.
                 peer.link.left_elsewhere = true;
             } else if self.origins.find(*origin).is_none() {
-                // Nothing of it was ever held here, and nothing will be. The membership has to know too: whoever turns up alive under it
-                // must be told before there is a link, on which it would take a snapshot without what it owns.
+                // Nothing of it was ever held here, and nothing will be. The membership has to know too: whoever turns
+                // up alive under it must be told before there is a link, on which it would take a snapshot without what
+                // it owns.
                 if !self.origins.is_gone(*origin) {
                     self.origins.forgotten.remember(*origin, 0);
                     self.events.push_back(StateEvent::DeclareGone(*origin, reason));
@@ -225,8 +227,9 @@ impl State {
         self.heard_by_somebody = self.heard_by_somebody.max(seq);
     }
 
-    /// A peer says what it knows. `resync` also sets the peer's cursor: the next of this node's operations to push. A peer without a cursor may get one
-    /// from any vector, because another node may since have given it the history of Gone origins that it lacked.
+    /// A peer says what it knows. `resync` also sets the peer's cursor: the next of this node's operations to push. A
+    /// peer without a cursor may get one from any vector, because another node may since have given it the history of
+    /// Gone origins that it lacked.
     fn handle_vector(&mut self, from: Origin, known: &Known, ready: bool, resync: bool) {
         let me = self.origin();
         let said = known.iter().find(|(origin, _)| *origin == me).map_or(0, |(_, seq)| seq);
@@ -387,7 +390,8 @@ impl State {
         Ok(())
     }
 
-    /// What an operation waits for comes on its author's link. Where there is none, the peer that sent the operation has it, and is asked in the next round.
+    /// What an operation waits for comes on its author's link. Where there is none, the peer that sent the operation
+    /// has it, and is asked in the next round.
     fn expect_from_others(&mut self, op: &Op<'_>, from: Origin) {
         for (author, seq) in op.action.seen().into_iter().flat_map(|seen| &seen.dots) {
             let is_linked = self.peers.get(author).is_some_and(Peer::is_greeted);
@@ -474,7 +478,8 @@ impl State {
         Ok(())
     }
 
-    /// Origins that no membership has known for the grace time are declared Gone: the nodes that would have done so are Gone themselves.
+    /// Origins that no membership has known for the grace time are declared Gone: the nodes that would have done so are
+    /// Gone themselves.
     pub(crate) fn bury_strangers(&mut self, now: WallMs) {
         let age = self.life.age();
         for ix in self.origins.indices() {

@@ -1,8 +1,9 @@
 //! Anti-entropy: how a node that is behind catches up.
 //!
-//! Each gossip round a node sends its version vector to one random peer. A peer that lacks something waits one round, because the missing
-//! operations are probably on their way, and then pulls them. The answer comes from the log, whatever the origin: so a third node repairs what a
-//! dead node had sent to only some. Where the log does not reach back far enough, a snapshot answers.
+//! Each gossip round a node sends its version vector to one random peer. A peer that lacks something waits one round,
+//! because the missing operations are probably on their way, and then pulls them. The answer comes from the log,
+//! whatever the origin: so a third node repairs what a dead node had sent to only some. Where the log does not reach
+//! back far enough, a snapshot answers.
 //!
 //! Logs are pruned some rounds after every peer that may come back has confirmed an operation.
 
@@ -132,8 +133,8 @@ impl State {
         }
     }
 
-    /// Whether a peer lacks what only a snapshot can tell it of an origin that is Gone. It gets no operations before it has
-    /// that: it could end with rows that the dead had removed, and nobody might remember.
+    /// Whether a peer lacks what only a snapshot can tell it of an origin that is Gone. It gets no operations before it
+    /// has that: it could end with rows that the dead had removed, and nobody might remember.
     pub(crate) fn lacks_dead(&self, known: &BTreeMap<Origin, u64>) -> bool {
         let lacks = |state: &OriginState| {
             let next = known.get(&state.origin).copied().unwrap_or(0) + 1;

@@ -1,9 +1,9 @@
 //! Serving a snapshot: all rows, in chunks, while the node goes on.
 //!
-//! The vector is noted before the first row is read and sent with the last. Rows that are read later than the vector was noted
-//! may be newer than it, and that does no harm, because the receiver judges each row by its own vector at that moment and
-//! applies operations only when what they observed is there: whatever removes such a row is not covered by
-//! the vector either and will still come.
+//! The vector is noted before the first row is read and sent with the last. Rows that are read later than the vector
+//! was noted may be newer than it, and that does no harm, because the receiver judges each row by its own vector at
+//! that moment and applies operations only when what they observed is there: whatever removes such a row is not covered
+//! by the vector either and will still come.
 //!
 //! The walk ([`crate::store::walk`]) meets every row that stays, whatever changes between two chunks.
 
@@ -86,8 +86,8 @@ impl State {
         peer.link.serving = Some(Serving { id, known, stage: Stage::Spent(None) });
     }
 
-    /// Whether an own operation has erased what the vector does not cover yet, and it is still to come. With a snapshot that operation would be
-    /// known and what it erased would not: whoever has that would keep it.
+    /// Whether an own operation has erased what the vector does not cover yet, and it is still to come. With a snapshot
+    /// that operation would be known and what it erased would not: whoever has that would keep it.
     fn has_erased_what_comes(&self) -> bool {
         let mut missing = self.early_erasures.iter().flat_map(|erasure| erasure.missing(&self.origins));
         missing.any(|dot| self.peers_that_have(dot) > 0)
@@ -147,7 +147,8 @@ impl State {
                 return Stage::Spent(Some(key.clone()));
             }
         }
-        // This node keeps no answers to its own calls; who loads may, from operations, and will not see what settled them.
+        // This node keeps no answers to its own calls; who loads may, from operations, and will not see what settled
+        // them.
         let own = (self.origin(), self.homed.calls.told);
         for (caller, through) in self.homed.answered.settled().chain([own]) {
             chunk.put(&Part::Settled(caller, through));

@@ -66,7 +66,8 @@ impl State {
         Some(bytes)
     }
 
-    /// The next frame of what waits for a peer. Messages wait for the operations before them, unless the peer gets those by repair.
+    /// The next frame of what waits for a peer. Messages wait for the operations before them, unless the peer gets
+    /// those by repair.
     fn queued_frame(&mut self, to: Origin) -> Option<Vec<u8>> {
         let peer = self.peers.get_mut(to)?;
         peer.outbox.take(peer.link.cursor.unwrap_or(u64::MAX), self.portions.frame_bytes)

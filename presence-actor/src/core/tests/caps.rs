@@ -1,7 +1,7 @@
 //! Every cap that is not a command's own argument: at the cap all is well, one past it something named happens.
 //!
-//! The caps of a command's arguments are in [`super::commands`], the inbox's and that of forgotten origins with them, those of calls in
-//! [`super::homed`].
+//! The caps of a command's arguments are in [`super::commands`], the inbox's and that of forgotten origins with them,
+//! those of calls in [`super::homed`].
 
 use std::task::{Context, Poll};
 use std::time::Duration;

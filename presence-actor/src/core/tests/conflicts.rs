@@ -1,7 +1,8 @@
-//! What users are told of concurrent commands: the table of `docs/guarantees.md`, line by line, with cases that hold each line to it.
+//! What users are told of concurrent commands: the table of `docs/guarantees.md`, line by line, with cases that hold
+//! each line to it.
 //!
-//! [`super::pairs`] judges every pair by the principle; here the outcomes are written down. A line of the manual that is not in
-//! this table, or says another thing, fails the build.
+//! [`super::pairs`] judges every pair by the principle; here the outcomes are written down. A line of the manual that
+//! is not in this table, or says another thing, fails the build.
 
 use headcount_cluster::WallMs;
 

@@ -253,8 +253,8 @@ fn an_origin_of_which_a_peer_lacks_something_is_not_forgotten() {
     assert!(forgot(&world, 0, dead) && forgot(&world, 1, dead));
 }
 
-/// A node that has forgotten a dead origin says so in its hello. Otherwise a peer that has not forgotten it would push nothing, until gossip
-/// showed the node that it lacks something.
+/// A node that has forgotten a dead origin says so in its hello. Otherwise a peer that has not forgotten it would push
+/// nothing, until gossip showed the node that it lacks something.
 #[test]
 fn who_has_forgotten_what_a_peer_has_not_is_pushed_operations_at_once() {
     let (mut world, dead) = with_one_dead(&Limits::default());
@@ -299,7 +299,8 @@ fn a_node_that_is_down_keeps_the_others_from_forgetting_until_it_is_back() {
     assert_same_digest(&world);
 }
 
-/// Node 3 of four was given up for its silence, with a row of node 2, which is dead, and whose row was removed meanwhile.
+/// Node 3 of four was given up for its silence, with a row of node 2, which is dead, and whose row was removed
+/// meanwhile.
 fn given_up_with_a_row_of_the_dead() -> (World, Origin) {
     let mut world = World::new(4);
     world.sadd(2, "lobby", "added by the dead");
@@ -397,8 +398,8 @@ fn events(world: &mut World, node: usize) -> Vec<StateEvent> {
     std::iter::from_fn(|| world.nodes[node].poll_event()).collect()
 }
 
-/// A joiner may know of a forgotten origin from a snapshot alone. When that origin turns up alive, the joiner must tell it so, or their link
-/// stands for ever without a word on it.
+/// A joiner may know of a forgotten origin from a snapshot alone. When that origin turns up alive, the joiner must tell
+/// it so, or their link stands for ever without a word on it.
 #[test]
 fn a_forgotten_origin_that_turns_up_is_told_that_it_is_gone_also_by_who_never_met_it() {
     let mut world = with_one_forgotten();
@@ -670,8 +671,8 @@ fn leaves_while_a_link_flaps(world: &mut World) {
     world.flush();
 }
 
-/// Nodes hear of a goodbye by the hello of a node that waits for a silent peer. They must take over what is left of its wait, and not begin a
-/// whole day anew with each goodbye.
+/// Nodes hear of a goodbye by the hello of a node that waits for a silent peer. They must take over what is left of its
+/// wait, and not begin a whole day anew with each goodbye.
 #[test]
 fn a_goodbye_does_not_make_a_hold_longer() {
     let mut world = World::new(4);
@@ -694,7 +695,8 @@ fn a_goodbye_does_not_make_a_hold_longer() {
     assert!([after_goodbye, at_last].iter().all(|(a, b)| a.max(b) <= &60), "minutes: {after_goodbye:?} {at_last:?}");
 }
 
-/// A hello says for how long a silent peer may still come back. A node that passes this on must pass on what is left, not a whole day.
+/// A hello says for how long a silent peer may still come back. A node that passes this on must pass on what is left,
+/// not a whole day.
 #[test]
 fn news_of_who_fell_silent_does_not_make_a_hold_longer_when_it_is_passed_on() {
     let mut world = World::new(4);
@@ -709,8 +711,8 @@ fn news_of_who_fell_silent_does_not_make_a_hold_longer_when_it_is_passed_on() {
     assert!(held.iter().all(|minutes| (1..=60).contains(minutes)), "minutes: {held:?}");
 }
 
-/// A node may hear of a goodbye by a hello that also names a silent peer. It must not count the node that left as silent too, or there is no
-/// majority for a day.
+/// A node may hear of a goodbye by a hello that also names a silent peer. It must not count the node that left as
+/// silent too, or there is no majority for a day.
 #[test]
 fn who_said_goodbye_is_not_counted_by_who_hears_of_it_late() {
     let limits = Limits { home_requires: crate::home_requires::HomeRequires::Majority, ..Limits::default() };

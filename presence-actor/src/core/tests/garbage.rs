@@ -270,7 +270,8 @@ fn the_stamps_of_a_peer_whose_clock_is_minutes_ahead_are_kept_and_not_followed()
     assert!(!told_again, "once is enough");
 }
 
-/// Deadlines are judged by the wall clock. Judged by stamps, one fast clock would make every node expire every key early.
+/// Deadlines are judged by the wall clock. Judged by stamps, one fast clock would make every node expire every key
+/// early.
 #[test]
 fn a_fast_clock_elsewhere_does_not_let_keys_die_early() {
     for skew_ms in [40_000, 300_000] {

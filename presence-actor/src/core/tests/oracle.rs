@@ -2,7 +2,8 @@
 //!
 //! Each node has both. An operation goes to a node's oracle at the moment at which our core applies it there, and
 //! after each step both must show the same. Where ours means something else on purpose the model says so: a field shows
-//! one of the concurrent values that the `MVReg` keeps, and counters are compared without removals, which a `PNCounter` does not have.
+//! one of the concurrent values that the `MVReg` keeps, and counters are compared without removals, which a `PNCounter`
+//! does not have.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -129,7 +130,8 @@ impl Pair {
                 let there = self.oracles[*node].hash.get(field);
                 assert_eq!(removed == 1, there.val.is_some());
                 if there.val.is_some() {
-                    // All of the field that the node has seen goes, what it has overwritten too: a `Map` keeps that otherwise.
+                    // All of the field that the node has seen goes, what it has overwritten too: a `Map` keeps that
+                    // otherwise.
                     let hash = &self.oracles[*node].hash;
                     let op = hash.rm(*field, hash.read_ctx().derive_rm_ctx());
                     self.write(*node, Op::Hash(op));

@@ -1,7 +1,8 @@
-//! What two concurrent commands on one key mean: for every pair, from every state, in every order of stamps and arrival.
+//! What two concurrent commands on one key mean: for every pair, from every state, in every order of stamps and
+//! arrival.
 //!
-//! The principle: the outcome is that of some serial order of the two on one node, and a write of data never loses to a removal
-//! that had not seen it. The judge is a single node, whose replies [`super::commands`] checks.
+//! The principle: the outcome is that of some serial order of the two on one node, and a write of data never loses to a
+//! removal that had not seen it. The judge is a single node, whose replies [`super::commands`] checks.
 
 use headcount_cluster::WallMs;
 
@@ -161,8 +162,8 @@ fn concurrent(state: &[Command], commands: [Command; 2], one_first: bool) -> Str
     view(&node, now)
 }
 
-/// A node after the commands have run on two that had not heard of each other's, for one order of stamps and of arrival at a
-/// third; all show the same.
+/// A node after the commands have run on two that had not heard of each other's, for one order of stamps and of arrival
+/// at a third; all show the same.
 pub(super) fn concurrently(state: &[Command], [on_0, on_1]: [Command; 2], one_first: bool) -> (State, WallMs) {
     let mut world = World::new(3);
     for (n, command) in state.iter().enumerate() {

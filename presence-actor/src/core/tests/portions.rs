@@ -1,7 +1,7 @@
 //! Snapshots forced at any moment, in frames and slices of a few rows, with anything happening between two of them.
 //!
-//! With the portions that nodes run with, a world of a few rows applies every frame and merges every snapshot at once, and
-//! nothing can come in between.
+//! With the portions that nodes run with, a world of a few rows applies every frame and merges every snapshot at once,
+//! and nothing can come in between.
 
 use headcount_cluster::GoneReason;
 use proptest::prelude::*;
@@ -128,8 +128,8 @@ fn take(world: &mut World, turn: &Turn) {
     }
 }
 
-/// Takes the turns, and checks that all nodes hold the same rows in the end. Vectors may differ: one may have forgotten an
-/// origin that another has not yet.
+/// Takes the turns, and checks that all nodes hold the same rows in the end. Vectors may differ: one may have forgotten
+/// an origin that another has not yet.
 fn check(nodes: usize, limits: &Limits, turns: &[Turn]) {
     let mut world = World::in_portions(nodes, limits, SMALL);
     for turn in turns {

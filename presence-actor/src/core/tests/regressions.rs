@@ -220,8 +220,9 @@ fn a_counter_erased_in_part_does_not_come_back_with_a_node_that_was_gone() {
     world.assert_converged();
 }
 
-/// Who started again, and may have gone on alone until it met the helper, deletes what it knows of a counter; somebody who knows more of it, and may have
-/// counted himself, is away. Returns the cluster once he is back, with a snapshot of who started again.
+/// Who started again, and may have gone on alone until it met the helper, deletes what it knows of a counter; somebody
+/// who knows more of it, and may have counted himself, is away. Returns the cluster once he is back, with a snapshot of
+/// who started again.
 fn erased_by_who_never_met_who_knows_more(counts: bool, goes_on_alone: bool) -> World {
     let mut world = World::with(3, &Limits { oplog_bytes: 0, ..Limits::default() });
     let (starter, helper, away) = (0, 1, 2);
@@ -254,8 +255,8 @@ fn erased_by_who_never_met_who_knows_more(counts: bool, goes_on_alone: bool) -> 
     world
 }
 
-/// All nodes that the eraser has met know what it erased. It must remember that still, because a node that it has never met may come back and
-/// have counted on.
+/// All nodes that the eraser has met know what it erased. It must remember that still, because a node that it has never
+/// met may come back and have counted on.
 #[test]
 fn what_was_erased_is_remembered_for_whom_the_eraser_has_never_met() {
     for (counts, goes_on_alone) in [(true, false), (true, true), (false, false)] {
@@ -443,7 +444,8 @@ fn nodes_that_start_together_get_ready_without_a_seed_that_dies() {
     }
 }
 
-/// A deadline without data is removed. Where the removal of its data has not arrived yet, that must not leave the key without a deadline.
+/// A deadline without data is removed. Where the removal of its data has not arrived yet, that must not leave the key
+/// without a deadline.
 #[test]
 fn a_deadline_without_data_goes_nowhere_before_its_data() {
     let mut world = World::new(3);
@@ -472,8 +474,8 @@ fn a_deadline_without_data_goes_nowhere_before_its_data() {
     assert!(keys.iter().all(|key| world.nodes[1].ttl(key.as_bytes(), now) == Ok(Ttl::Missing)));
 }
 
-/// All seeds of a living cluster are started again at once. They must not go on by themselves before the others find them, or they would grant
-/// a lock that is held.
+/// All seeds of a living cluster are started again at once. They must not go on by themselves before the others find
+/// them, or they would grant a lock that is held.
 #[test]
 fn seeds_that_start_together_let_those_that_live_find_them() {
     let mut world = World::new(1);
@@ -642,8 +644,8 @@ fn write_all_kinds(world: &mut World, node: usize) {
     state.push(Owner::SHARED, End::Right, b"list", &[b"a", b"b"], now).unwrap();
 }
 
-/// Node 1 merges a snapshot of node 0, which knows that node 2 has written rows of all kinds and removed them. What node 2 wrote
-/// comes to node 1 after so many slices. Returns whether it still merged then.
+/// Node 1 merges a snapshot of node 0, which knows that node 2 has written rows of all kinds and removed them. What
+/// node 2 wrote comes to node 1 after so many slices. Returns whether it still merged then.
 fn writes_come_late(slices: usize, portions: Portions) -> bool {
     let mut world = forgetful_in(3, portions);
     world.cut(0, 1);
@@ -676,8 +678,8 @@ fn writes_come_late(slices: usize, portions: Portions) -> bool {
     merges
 }
 
-/// An operation that the snapshot covers is applied where the sweep has already passed. When the vectors are joined, its removal counts as
-/// known.
+/// An operation that the snapshot covers is applied where the sweep has already passed. When the vectors are joined,
+/// its removal counts as known.
 #[test]
 fn a_row_that_was_removed_does_not_come_back_behind_the_sweep() {
     for swept_again_bytes in [SMALL.swept_again_bytes, Portions::default().swept_again_bytes] {
@@ -687,7 +689,8 @@ fn a_row_that_was_removed_does_not_come_back_behind_the_sweep() {
     }
 }
 
-/// The numbers of a new incarnation begin anew. An erasure of what a snapshot brought must not be repeated under its origin.
+/// The numbers of a new incarnation begin anew. An erasure of what a snapshot brought must not be repeated under its
+/// origin.
 #[test]
 fn a_repeated_erasure_leaves_what_a_new_incarnation_wrote() {
     let mut world = forgetful_in(3, SMALL);
@@ -806,8 +809,8 @@ fn set_ahead_it_gives_up_nobody(times: impl IntoIterator<Item = u64>) {
     assert_eq!(world.members_everywhere("lobby"), ["bob"]);
 }
 
-/// The clock of a joiner is set ahead by more than the grace time. It must not give up a node that it has not met yet, or the whole cluster
-/// loses what that node owns.
+/// The clock of a joiner is set ahead by more than the grace time. It must not give up a node that it has not met yet,
+/// or the whole cluster loses what that node owns.
 #[test]
 fn a_clock_that_is_set_ahead_gives_up_nobody() {
     set_ahead_it_gives_up_nobody([10]);

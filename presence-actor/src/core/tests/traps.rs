@@ -1,8 +1,9 @@
 //! The traps that others fell into, one by one.
 //!
-//! 1. Remove before add. 2. Snapshot rows beyond its vector (a snapshot under fire). 3. Counters that come back. 4. Expiry by each for
-//!    himself. 5. Gone at different moments. 6. Ghosts in the vector. 7. A message that overtakes an interest. 8. A homed reply that overtakes its
-//!    write: [`super::homed`]. 9. An incarnation used twice: the cluster crate's `id` and `tests/membership.rs`.
+//! 1. Remove before add. 2. Snapshot rows beyond its vector (a snapshot under fire). 3. Counters that come back. 4.
+//!    Expiry by each for himself. 5. Gone at different moments. 6. Ghosts in the vector. 7. A message that overtakes an
+//!    interest. 8. A homed reply that overtakes its write: [`super::homed`]. 9. An incarnation used twice: the cluster
+//!    crate's `id` and `tests/membership.rs`.
 
 use headcount_cluster::GoneReason;
 
@@ -202,8 +203,8 @@ fn the_word_of_a_third_node_does_not_cut_a_leaver_off_before_its_last_words() {
     assert!(told.contains(&StateEvent::DeclareGone(leaver.origin(), GoneReason::Left)), "{told:?}");
 }
 
-/// A new node hears that a member which it has not met is Gone. If it linked with that member after the cut, it would give it a snapshot
-/// without what it owns, and the living owner would lose that.
+/// A new node hears that a member which it has not met is Gone. If it linked with that member after the cut, it would
+/// give it a snapshot without what it owns, and the living owner would lose that.
 #[test]
 fn what_is_gone_for_a_peer_is_so_for_the_membership_of_a_node_that_never_met_it() {
     let mut world = World::new(2);
@@ -479,7 +480,8 @@ fn a_snapshot_under_fire_is_exact() {
     assert_eq!(world.everywhere("games").as_deref(), Some("3000"));
 }
 
-/// Who hears of something finds it, though the operation before the message still waits for what it observed of a third node.
+/// Who hears of something finds it, though the operation before the message still waits for what it observed of a third
+/// node.
 #[test]
 fn a_message_waits_with_the_operation_before_it() {
     let mut world = World::new(3);
@@ -503,7 +505,8 @@ fn a_message_waits_with_the_operation_before_it() {
     assert_eq!(world.nodes[2].stats().messages_dropped, 0);
 }
 
-/// The log does not reach back to what the subscriber's node lacks, so that nothing is pushed to it until it has loaded a snapshot.
+/// The log does not reach back to what the subscriber's node lacks, so that nothing is pushed to it until it has loaded
+/// a snapshot.
 #[test]
 fn a_message_waits_for_the_snapshot_that_has_what_was_written_before_it() {
     let mut world = World::with(3, &Limits { oplog_bytes: 0, ..Limits::default() });

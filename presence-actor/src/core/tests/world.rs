@@ -1,7 +1,8 @@
 //! A few cores, the links between them, and the clock: all moved by hand.
 //!
-//! A link is two queues of frames in each direction, one per class. Cutting it loses what is under way, as a broken TCP connection
-//! does. Nothing happens unless a test says so, and [`World::settle`] is the only place that goes on until all is quiet.
+//! A link is two queues of frames in each direction, one per class. Cutting it loses what is under way, as a broken TCP
+//! connection does. Nothing happens unless a test says so, and [`World::settle`] is the only place that goes on until
+//! all is quiet.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;

@@ -31,8 +31,8 @@ impl Belongs {
     pub(super) const NODE: Self = Self::Session(0);
 }
 
-/// Over which connection the lease of this node was looked at: behind a new one may be a Redis that has older data, and nothing is
-/// written there before its moments are above all those that this node knows.
+/// Over which connection the lease of this node was looked at: behind a new one may be a Redis that has older data, and
+/// nothing is written there before its moments are above all those that this node knows.
 #[derive(Debug, Default)]
 pub(super) struct Met {
     /// The number of the latest connection.
@@ -200,8 +200,8 @@ impl Backend {
         }
     }
 
-    /// Runs a script for an owner; returns also under which origin. When the lease of this node turns out to be lost, waits until there is
-    /// another one.
+    /// Runs a script for an owner; returns also under which origin. When the lease of this node turns out to be lost,
+    /// waits until there is another one.
     pub(super) async fn write_owned(
         &self,
         session: u32,

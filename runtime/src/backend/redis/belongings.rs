@@ -1,9 +1,10 @@
 //! What this process believes to own in Redis: enough to write it again when Redis has lost it.
 //!
-//! Redis decides; this is a copy. What it answers to a write is noted here, what others take away it tells with a heartbeat, and an audit
-//! finds what expired or what another program removed. Moments are numbers that Redis gives and that only grow, so that a late word about
-//! an earlier loss does not undo a later write. Rows that were written under another origin than the present one are stale: they are written again,
-//! also those whose answers come late. What is being taken away is forgotten with Redis's word that it was; without a word, an audit decides.
+//! Redis decides; this is a copy. What it answers to a write is noted here, what others take away it tells with a
+//! heartbeat, and an audit finds what expired or what another program removed. Moments are numbers that Redis gives and
+//! that only grow, so that a late word about an earlier loss does not undo a later write. Rows that were written under
+//! another origin than the present one are stale: they are written again, also those whose answers come late. What is
+//! being taken away is forgotten with Redis's word that it was; without a word, an audit decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -182,7 +183,8 @@ impl Belongings {
             Outcome::Unknown => self.doubted.extend(begun.keys().cloned()),
             Outcome::Done { moment } => {
                 for (place, _) in self.places(target) {
-                    // What was noted before the command was sent is gone whatever moments say: Redis may have lost its data.
+                    // What was noted before the command was sent is gone whatever moments say: Redis may have lost its
+                    // data.
                     let latest = begun.get(&place).map_or(moment, |begun| moment.max(*begun));
                     self.lose(&place, latest);
                 }

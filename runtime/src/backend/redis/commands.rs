@@ -1,8 +1,9 @@
 //! The commands, on Redis.
 //!
-//! Each checks what a node would check, in the same words, then asks Redis. Reads, lists and deadlines are plain commands; what may touch a row with
-//! an owner is a script. Two things are refused with an error that names the backend: elements of lists with an owner, which Redis could not
-//! tell from others of the same value; and acknowledgements by peers, because there are none.
+//! Each checks what a node would check, in the same words, then asks Redis. Reads, lists and deadlines are plain
+//! commands; what may touch a row with an owner is a script. Two things are refused with an error that names the
+//! backend: elements of lists with an owner, which Redis could not tell from others of the same value; and
+//! acknowledgements by peers, because there are none.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,8 +29,8 @@ use super::reply;
 use super::scripts::Call;
 use super::topics::{escape_glob, is_beyond};
 
-/// What a script that writes rows answers: what it returns, when that was (zero: no row has an owner), when the key expires; and when it was for an
-/// owner, whether the key was made anew, and what the owner has of a counter.
+/// What a script that writes rows answers: what it returns, when that was (zero: no row has an owner), when the key
+/// expires; and when it was for an owner, whether the key was made anew, and what the owner has of a counter.
 struct Written<'a> {
     value: Value,
     moment: i64,

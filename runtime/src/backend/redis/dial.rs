@@ -1,8 +1,8 @@
 //! Opening connections to a Redis.
 //!
-//! This process opens the socket itself. So it knows at once when a connection ends; the kernel notices when packets stop to come through; and TLS uses the
-//! cryptography that this crate brings, whatever else the program has installed. Only a caller's own client that speaks TLS opens its connections itself,
-//! because nobody else knows its certificates.
+//! This process opens the socket itself. So it knows at once when a connection ends; the kernel notices when packets
+//! stop to come through; and TLS uses the cryptography that this crate brings, whatever else the program has installed.
+//! Only a caller's own client that speaks TLS opens its connections itself, because nobody else knows its certificates.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -24,8 +24,8 @@ use tokio_rustls::TlsConnector;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Silence after which the kernel asks whether the other side is there, the pause between its questions, and how many stay unanswered before the connection
-/// ends: a firewall that has forgotten it drops them all.
+/// Silence after which the kernel asks whether the other side is there, the pause between its questions, and how many
+/// stay unanswered before the connection ends: a firewall that has forgotten it drops them all.
 const KEEPALIVE: (Duration, Duration, u32) = (Duration::from_secs(10), Duration::from_secs(5), 3);
 
 /// How long sent bytes may stay unacknowledged.

@@ -1,7 +1,7 @@
 //! What can go wrong between this process and a Redis, and how it is told.
 //!
-//! The caller must learn three things: what happened, whether the command may have been carried out all the same, and what to
-//! do. Redis's own refusals of a command become the errors that a node would give.
+//! The caller must learn three things: what happened, whether the command may have been carried out all the same, and
+//! what to do. Redis's own refusals of a command become the errors that a node would give.
 
 use std::time::Duration;
 
@@ -94,8 +94,9 @@ impl Fault {
     }
 }
 
-/// The refusal of a command in a script, which Redis before 7.0 tells behind the place in the script: `ERR Error running script (call to f_..):
-/// @user_script:1: -OOM command not allowed ..`, or `@user_script: 1: -OOM ..`.
+/// The refusal of a command in a script, which Redis before 7.0 tells behind the place in the script:
+/// `ERR Error running script (call to f_..): @user_script:1: -OOM command not allowed ..`, or `@user_script: 1: -OOM
+/// ..`.
 fn within_a_script(refusal: &str) -> Option<(&str, &str)> {
     let (_, refusal) = refusal.split_once("@user_script")?.1.split_once(" -")?;
     let (code, detail) = refusal.split_once(' ')?;

@@ -1,7 +1,8 @@
 //! Messages of the Redis that wait to be handed out.
 //!
-//! The `redis` crate queues messages without a bound. So a task of its own empties that queue into this one as they come. Here they wait up to a cap; beyond it the
-//! oldest are dropped, and the next reader learns that some are missing.
+//! The `redis` crate queues messages without a bound. So a task of its own empties that queue into this one as they
+//! come. Here they wait up to a cap; beyond it the oldest are dropped, and the next reader learns that some are
+//! missing.
 
 use std::collections::VecDeque;
 
@@ -49,7 +50,8 @@ impl Incoming {
         Self { waiting: Mutex::default(), most_bytes, come: Notify::new() }
     }
 
-    /// Takes messages until the connection ends. It is not made to pause: then they would wait where nothing bounds them.
+    /// Takes messages until the connection ends. It is not made to pause: then they would wait where nothing bounds
+    /// them.
     pub(super) async fn fill(&self, mut stream: PubSubStream) {
         let fill = async {
             while let Some(message) = stream.next().await {

@@ -1,11 +1,12 @@
 //! The lease of this node: taking it, renewing it, sweeping what others left behind, and coming back after it was lost.
 //!
-//! A lease ends when it was not renewed in time by Redis's own clock. The first node that sees it ends the origin, in one step: from then
-//! on nothing can be written for it, and its rows go in slices, each of them once, however many nodes sweep. A node sweeps only while it has
-//! itself been heard without interruption for a whole lease, and only what was over when it was last renewed itself: so that after an outage all
-//! live nodes have renewed theirs before anybody looks for the dead. A node whose lease was ended, or whose Redis may have older data than it had,
-//! takes another lease under a new origin, and writes its belongings again: what others took away meanwhile it is told, and
-//! what others wrote meanwhile stays theirs. Work that takes many scripts stops at the next heartbeat and goes on after it.
+//! A lease ends when it was not renewed in time by Redis's own clock. The first node that sees it ends the origin, in
+//! one step: from then on nothing can be written for it, and its rows go in slices, each of them once, however many
+//! nodes sweep. A node sweeps only while it has itself been heard without interruption for a whole lease, and only what
+//! was over when it was last renewed itself: so that after an outage all live nodes have renewed theirs before anybody
+//! looks for the dead. A node whose lease was ended, or whose Redis may have older data than it had, takes another
+//! lease under a new origin, and writes its belongings again: what others took away meanwhile it is told, and what
+//! others wrote meanwhile stays theirs. Work that takes many scripts stops at the next heartbeat and goes on after it.
 
 use std::collections::BTreeSet;
 use std::sync::Weak;
@@ -52,8 +53,8 @@ impl Holding {
 pub(super) struct Keeper {
     lease: Duration,
     origin: String,
-    /// Under which another lease has been asked for. It is asked for again under the same: it may have been given without a word of it
-    /// getting here, and the name is then this one's.
+    /// Under which another lease has been asked for. It is asked for again under the same: it may have been given
+    /// without a word of it getting here, and the name is then this one's.
     drawn: Option<String>,
     /// The epoch of Redis's data that this node knows, and the moment of the latest heartbeat.
     epoch: String,
@@ -117,7 +118,8 @@ impl Keeper {
                 }
                 Err(fault) => return Err(backend.error(fault)),
             };
-            // A lease that moves is renewed by somebody alive; one that does not is that of a dead predecessor, and ends.
+            // A lease that moves is renewed by somebody alive; one that does not is that of a dead predecessor, and
+            // ends.
             if *first.get_or_insert_with(|| till.clone()) != till {
                 return Err(backend.error(Fault::NameInUse(name_in_use(backend))));
             }
@@ -157,8 +159,8 @@ impl Keeper {
         }
     }
 
-    /// Waits for the next heartbeat, or a word that one is needed at once, and lets rows of sessions go that end meanwhile. Returns whether
-    /// anybody still has the backend.
+    /// Waits for the next heartbeat, or a word that one is needed at once, and lets rows of sessions go that end
+    /// meanwhile. Returns whether anybody still has the backend.
     async fn rest(
         &mut self,
         backend: &Weak<Backend>,
@@ -232,8 +234,8 @@ impl Keeper {
         }
     }
 
-    /// Renews the lease, or takes another one. Returns whether all that is owned is there under it, which may take longer than until the next
-    /// heartbeat.
+    /// Renews the lease, or takes another one. Returns whether all that is owned is there under it, which may take
+    /// longer than until the next heartbeat.
     async fn renew(&mut self, backend: &Backend, next: Instant) -> Result<bool, Fault> {
         let begun = Instant::now();
         let connection = backend.link.connection(begun + backend.timeouts.command).await?;
@@ -279,8 +281,8 @@ impl Keeper {
         Ok(true)
     }
 
-    /// Whether this heartbeat was answered in time, and Redis's clock has gone on as the one here. When it has jumped, or is another
-    /// machine's, the leases of the living look as if they were over until they have been renewed.
+    /// Whether this heartbeat was answered in time, and Redis's clock has gone on as the one here. When it has jumped,
+    /// or is another machine's, the leases of the living look as if they were over until they have been renewed.
     fn note_health(&mut self, begun: Instant, renewal: &Renewal) {
         let renewed = self.renewed.replace((begun, renewal.now_ms));
         let drift = renewed.map_or(Duration::ZERO, |(then, then_ms)| {
@@ -508,7 +510,8 @@ fn new_origin() -> String {
 mod tests {
     use super::*;
 
-    /// Whether a keeper is healthy after heartbeats, a third of a lease of nine seconds apart, by what Redis's clock shows at each.
+    /// Whether a keeper is healthy after heartbeats, a third of a lease of nine seconds apart, by what Redis's clock
+    /// shows at each.
     fn is_healthy_after(clock_ms: &[i64]) -> bool {
         let mut keeper = Keeper::new(Duration::from_secs(9));
         let (now, beat) = (Instant::now(), keeper.beat());

@@ -1,15 +1,15 @@
 //! One connection for all commands, which comes back by itself.
 //!
-//! Commands of all handles share one pipelined connection: Redis carries them out in the order in which they were sent. A task looks
-//! after it: when it breaks, the task connects again, with growing pauses. A command waits for a connection as long as its deadline
-//! allows, and then says why there is none. What was under way when the connection broke is not sent again, because nobody knows
-//! whether it was carried out.
+//! Commands of all handles share one pipelined connection: Redis carries them out in the order in which they were sent.
+//! A task looks after it: when it breaks, the task connects again, with growing pauses. A command waits for a
+//! connection as long as its deadline allows, and then says why there is none. What was under way when the connection
+//! broke is not sent again, because nobody knows whether it was carried out.
 //!
-//! A Redis that refuses writes because it has become a replica is left as soon as a new connection stands, which leads to
-//! the primary once the address does. Until then the old one is good for reading.
+//! A Redis that refuses writes because it has become a replica is left as soon as a new connection stands, which leads
+//! to the primary once the address does. Until then the old one is good for reading.
 //!
-//! The connection manager of the `redis` crate does the same but gives up for good when the refusal is not one of the network, and a
-//! Redis that comes back says `LOADING` for a while.
+//! The connection manager of the `redis` crate does the same but gives up for good when the refusal is not one of the
+//! network, and a Redis that comes back says `LOADING` for a while.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -32,13 +32,15 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_
 /// A connection that ended sooner was refused, and the next waits.
 const SHORT_LIFE: Duration = Duration::from_millis(100);
 
-/// Silence, in command timeouts, after which a connection is not believed in any more: the other side may have vanished without a word.
+/// Silence, in command timeouts, after which a connection is not believed in any more: the other side may have vanished
+/// without a word.
 const PATIENCE: u32 = 3;
 
 /// Why there is no connection, before it is known why there is no new one.
 const LOST: &str = "the connection was lost";
 
-/// How long after a step towards another primary the next one belongs to the same search: its pauses grow, and it is not told again.
+/// How long after a step towards another primary the next one belongs to the same search: its pauses grow, and it is
+/// not told again.
 const SEARCH: Duration = Duration::from_secs(10);
 
 /// Where a link stands.

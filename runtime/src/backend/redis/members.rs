@@ -1,8 +1,8 @@
 //! The nodes that have a lease on the Redis, reported as the members of a cluster are.
 //!
-//! Redis keeps the leases but does not announce changes, so a node asks as often as it renews its own lease. A member with a good lease is Up. One whose
-//! lease has ended and that no node has swept yet is Down, because it may still come back under that lease. One without a lease is
-//! Gone. While Redis does not answer, the members stay as they were.
+//! Redis keeps the leases but does not announce changes, so a node asks as often as it renews its own lease. A member
+//! with a good lease is Up. One whose lease has ended and that no node has swept yet is Down, because it may still come
+//! back under that lease. One without a lease is Gone. While Redis does not answer, the members stay as they were.
 
 use std::fmt;
 use std::pin::Pin;
@@ -43,9 +43,11 @@ pub struct RedisMemberEvent {
     pub state: MemberState,
 }
 
-/// The nodes on the Redis as they are now, and a stream of their changes. The stream ends with the last handle to this node.
+/// The nodes on the Redis as they are now, and a stream of their changes. The stream ends with the last handle to this
+/// node.
 ///
-/// A reader that falls more than a thousand events behind misses the oldest; [`current`](Self::current) is always right.
+/// A reader that falls more than a thousand events behind misses the oldest; [`current`](Self::current) is always
+/// right.
 pub struct RedisMembers {
     members: Arc<Mutex<Vec<(RedisMember, MemberState)>>>,
     events: BoxStream<'static, RedisMemberEvent>,
@@ -57,7 +59,8 @@ impl RedisMembers {
         self.next().await
     }
 
-    /// All nodes that have a lease, by name, as of the last answer of the Redis: at most a third of a lease ago while it answers.
+    /// All nodes that have a lease, by name, as of the last answer of the Redis: at most a third of a lease ago while
+    /// it answers.
     pub fn current(&self) -> Vec<(RedisMember, MemberState)> {
         self.members.lock().clone()
     }
@@ -115,7 +118,8 @@ impl Roll {
     }
 }
 
-/// The changes between two answers. Members that are Gone come first: a node that took a new lease goes under one origin and comes under another.
+/// The changes between two answers. Members that are Gone come first: a node that took a new lease goes under one
+/// origin and comes under another.
 fn changes(before: &[(RedisMember, MemberState)], now: &[(RedisMember, MemberState)]) -> Vec<RedisMemberEvent> {
     let event = |member: &RedisMember, state| RedisMemberEvent { member: member.clone(), state };
     let is_there = |member: &RedisMember| now.iter().any(|(other, _)| other == member);

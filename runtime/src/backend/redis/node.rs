@@ -1,8 +1,9 @@
 //! A node over a Redis: what a [`Node`](crate::Node) is without a cluster of its own.
 //!
-//! It is a presence with a lease, and it knows who else has one. Its presence has another type than that of a node in a cluster,
-//! because it has no `track` and no `watch`; and it has no digest and no links, because there is one copy and nobody but the Redis to talk to.
-//! Like a node it ends with its last handle, as a crash would; [`RedisNode::leave`] says goodbye first.
+//! It is a presence with a lease, and it knows who else has one. Its presence has another type than that of a node in a
+//! cluster, because it has no `track` and no `watch`; and it has no digest and no links, because there is one copy and
+//! nobody but the Redis to talk to. Like a node it ends with its last handle, as a crash would; [`RedisNode::leave`]
+//! says goodbye first.
 
 use std::fmt;
 use std::sync::atomic::Ordering;
@@ -27,7 +28,8 @@ use crate::{MemberState, NodeId};
 
 impl NodeBuilder {
     /// Makes it a node over a Redis, in place of a cluster: of the settings the name and those of `limits` that
-    /// [`RedisBuilder::limits`] names apply there. Takes an address such as `redis://127.0.0.1:6379/0`, or all of a [`RedisBuilder`].
+    /// [`RedisBuilder::limits`] names apply there. Takes an address such as `redis://127.0.0.1:6379/0`, or all of a
+    /// [`RedisBuilder`].
     ///
     /// ```no_run
     /// use headcount::{Node, Presence};
@@ -139,13 +141,15 @@ impl RedisNode {
         self.inner.presence.clone()
     }
 
-    /// The handle to requests: this node's to others, and what it serves for them. Clones are cheap, and any thread may use them.
+    /// The handle to requests: this node's to others, and what it serves for them. Clones are cheap, and any thread may
+    /// use them.
     pub fn requests(&self) -> Requests {
         Requests::new(&self.inner.exchange)
     }
 
-    /// The rooms of a namespace, such as `"/"`: sockets of all nodes, and packets to them. Needs a tokio runtime, on which the sockets of this
-    /// node get what other nodes send. They stand in the Redis as socket.io-redis has them, under [`RedisBuilder::key`].
+    /// The rooms of a namespace, such as `"/"`: sockets of all nodes, and packets to them. Needs a tokio runtime, on
+    /// which the sockets of this node get what other nodes send. They stand in the Redis as socket.io-redis has them,
+    /// under [`RedisBuilder::key`].
     ///
     /// # Errors
     /// [`RoomsError::BadName`], [`RoomsError::Serve`].
@@ -179,8 +183,8 @@ impl RedisNode {
         members::ask(backend).await.map_err(|fault| backend.error(fault))
     }
 
-    /// Waits until this node has its lease. It has when it starts, and may lose it when the Redis loses its data, or when
-    /// this process stands still for longer than a lease.
+    /// Waits until this node has its lease. It has when it starts, and may lose it when the Redis loses its data, or
+    /// when this process stands still for longer than a lease.
     ///
     /// # Errors
     /// [`Error::Closed`] when it has left.
@@ -203,8 +207,8 @@ impl RedisNode {
         self.presence().leave().await
     }
 
-    /// Stops at once without a word, as a crash would; dropping all handles to the node does the same. What it owned goes
-    /// when its lease ends.
+    /// Stops at once without a word, as a crash would; dropping all handles to the node does the same. What it owned
+    /// goes when its lease ends.
     pub fn kill(self) {
         self.inner.stop();
     }

@@ -16,7 +16,8 @@ use crate::NodeId;
 /// How a certificate begins in PEM.
 const BEGIN: &[u8] = b"-----BEGIN CERTIFICATE-----";
 
-/// Clients of the caller's own, for each of the three things that a presence asks of a Redis. Each makes connections of its own.
+/// Clients of the caller's own, for each of the three things that a presence asks of a Redis. Each makes connections of
+/// its own.
 #[derive(Debug, Clone)]
 pub struct RedisClients {
     /// Publishes.
@@ -100,8 +101,8 @@ impl From<String> for RedisBuilder {
 }
 
 impl RedisBuilder {
-    /// Where the Redis is: `redis://user:password@host:port/database`, `rediss://` for TLS, `unix:///path?db=0`. Default
-    /// `redis://127.0.0.1:6379/0`. What is set by the other methods goes above it.
+    /// Where the Redis is: `redis://user:password@host:port/database`, `rediss://` for TLS, `unix:///path?db=0`.
+    /// Default `redis://127.0.0.1:6379/0`. What is set by the other methods goes above it.
     pub fn url(mut self, url: impl Into<String>) -> Self {
         self.url = url.into();
         self
@@ -138,7 +139,8 @@ impl RedisBuilder {
         self
     }
 
-    /// The number of the database. Topics are the same in all of them; only a [`key_prefix`](Self::key_prefix) separates them.
+    /// The number of the database. Topics are the same in all of them; only a [`key_prefix`](Self::key_prefix)
+    /// separates them.
     pub fn database(mut self, number: i64) -> Self {
         self.database = Some(number);
         self
@@ -168,21 +170,22 @@ impl RedisBuilder {
         self
     }
 
-    /// What the keys of [rooms](crate::RedisNode::rooms) begin with, as the option of this name of socket.io-redis says it. It stands behind
-    /// the [`key_prefix`](Self::key_prefix). Default `socket.io`.
+    /// What the keys of [rooms](crate::RedisNode::rooms) begin with, as the option of this name of socket.io-redis says
+    /// it. It stands behind the [`key_prefix`](Self::key_prefix). Default `socket.io`.
     pub fn key(mut self, key: impl Into<String>) -> Self {
         self.key = key.into();
         self
     }
 
-    /// This node's name, which no other live process on the Redis may have. Default: one that is drawn. A process that is killed and
-    /// comes back under its name waits for the end of its lease.
+    /// This node's name, which no other live process on the Redis may have. Default: one that is drawn. A process that
+    /// is killed and comes back under its name waits for the end of its lease.
     pub fn name(mut self, name: impl Into<String>) -> Self {
         self.name = Some(name.into());
         self
     }
 
-    /// Silence after which others take what this node owns away; it is heard three times in that time. At least 300 ms, default 10 s.
+    /// Silence after which others take what this node owns away; it is heard three times in that time. At least 300 ms,
+    /// default 10 s.
     pub fn lease(mut self, lease: Duration) -> Self {
         self.lease = lease.max(Duration::from_millis(300));
         self
@@ -194,7 +197,8 @@ impl RedisBuilder {
         self
     }
 
-    /// How long a command may take, waiting for a connection included. Default 2 s. A blocking pop may take this longer than its own timeout.
+    /// How long a command may take, waiting for a connection included. Default 2 s. A blocking pop may take this longer
+    /// than its own timeout.
     pub fn command_timeout(mut self, timeout: Duration) -> Self {
         self.timeouts.command = timeout;
         self
@@ -206,9 +210,9 @@ impl RedisBuilder {
         self
     }
 
-    /// Caps of what the API takes. Of a node's, those apply that say how large or many something may be in one call, and
-    /// `max_subscriptions`, `subscriber_queue`, `peer_queue_bytes` (messages that wait to be handed out here) and `max_blocked_pops` (a connection
-    /// each, default 256).
+    /// Caps of what the API takes. Of a node's, those apply that say how large or many something may be in one call,
+    /// and `max_subscriptions`, `subscriber_queue`, `peer_queue_bytes` (messages that wait to be handed out here) and
+    /// `max_blocked_pops` (a connection each, default 256).
     pub fn limits(mut self, limits: Limits) -> Self {
         self.limits = Some(limits);
         self

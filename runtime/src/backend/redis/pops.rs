@@ -1,9 +1,10 @@
-//! Blocking pops: a connection for each, because a Redis that waits for an element on a connection serves nothing else there.
+//! Blocking pops: a connection for each, because a Redis that waits for an element on a connection serves nothing else
+//! there.
 //!
-//! Connections are kept for the next pop, some of them, and asked whether they still stand before it. A pop runs in a task of its own: when
-//! its caller goes away, the task lets Redis stop waiting, and puts an element that the caller has not seen back where it was taken from.
-//! Only when the connection breaks, or this process ends, after Redis has handed an element over and before the caller has it
-//! is that element lost, as it is with Redis's own commands.
+//! Connections are kept for the next pop, some of them, and asked whether they still stand before it. A pop runs in a
+//! task of its own: when its caller goes away, the task lets Redis stop waiting, and puts an element that the caller
+//! has not seen back where it was taken from. Only when the connection breaks, or this process ends, after Redis has
+//! handed an element over and before the caller has it is that element lost, as it is with Redis's own commands.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -23,7 +24,8 @@ use super::fault::Fault;
 use super::link::{Link, Pause};
 use super::{options, reply};
 
-/// For how many command timeouts Redis is let wait at a time. After that it is asked anew, and an answer that does not come shows that the connection is dead.
+/// For how many command timeouts Redis is let wait at a time. After that it is asked anew, and an answer that does not
+/// come shows that the connection is dead.
 const WAITS: u32 = 10;
 
 /// How late Redis may notice that the time of a pop is over.
@@ -87,7 +89,8 @@ struct Door {
     connection: Connection,
     /// Its number at Redis.
     id: i64,
-    /// The number of the link when it was made. When the link is another one since, this leads to where that led before.
+    /// The number of the link when it was made. When the link is another one since, this leads to where that led
+    /// before.
     link: u64,
 }
 
@@ -235,7 +238,8 @@ impl Pop {
         }
     }
 
-    /// Lets Redis stop waiting. Returns what it then answers, within [`PATIENCE`]; nothing when it cannot be reached any more.
+    /// Lets Redis stop waiting. Returns what it then answers, within [`PATIENCE`]; nothing when it cannot be reached
+    /// any more.
     async fn call_off(&self, mut popping: Pin<&mut impl Future<Output = RedisResult<Value>>>) -> Option<Value> {
         let mut unblock = redis::cmd("CLIENT");
         unblock.arg("UNBLOCK").arg(self.door.id);
@@ -247,7 +251,8 @@ impl Pop {
                 asked = self.link.ask(&unblock) => asked,
             };
             match asked {
-                // The answer shows whether it worked: the pop may still be on its way there, or the answer on its way back.
+                // The answer shows whether it worked: the pop may still be on its way there, or the answer on its way
+                // back.
                 Ok(_) | Err(Fault::Silent { .. } | Fault::Lost(_)) => {}
                 Err(Fault::Unreachable { .. } | Fault::Refused { .. } | Fault::Strange(_) | Fault::NameInUse(_)) => {
                     return None;

@@ -1,11 +1,12 @@
 //! What the nodes on a Redis send each other, and which names each of them serves.
 //!
-//! There is a topic that every node hears, and one for each node alone. One task publishes and one connection hears, so what a node sends
-//! arrives in its order, whichever topic it takes. Whenever a node begins to serve a name it tells all nodes everything that it serves, and each
-//! answers with what it serves itself. So the nodes know each other without a row in the Redis. Which of them have died they learn from the leases.
+//! There is a topic that every node hears, and one for each node alone. One task publishes and one connection hears, so
+//! what a node sends arrives in its order, whichever topic it takes. Whenever a node begins to serve a name it tells
+//! all nodes everything that it serves, and each answers with what it serves itself. So the nodes know each other
+//! without a row in the Redis. Which of them have died they learn from the leases.
 //!
-//! A message that could not be published is lost, and so is what came while the connection was broken. Invariant: every node that may
-//! have missed something hears of a gap before the next message.
+//! A message that could not be published is lost, and so is what came while the connection was broken. Invariant: every
+//! node that may have missed something hears of a gap before the next message.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -254,7 +255,8 @@ impl Post {
         }
     }
 
-    /// Tells others what this node serves, and asks what they do: either may have been lost. No call waits for the answers.
+    /// Tells others what this node serves, and asks what they do: either may have been lost. No call waits for the
+    /// answers.
     fn introduce_again(&self, topic: &[u8]) {
         let known = self.known.lock();
         self.send(topic, Word::Serves { topics: known.here.clone(), round: u64::MAX }, &[], None);

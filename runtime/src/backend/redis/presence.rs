@@ -1,8 +1,9 @@
 //! The handle to a Redis, and how it comes and goes.
 //!
-//! Handles share one backend and differ in the owner of the rows and subscriptions that they make. A session ends with its last handle: its
-//! subscriptions at once, its rows with the word that its keeper gets. The backend ends with the last handle of all, without a word to
-//! Redis; only `leave` says goodbye, because that can fail and takes time, which a drop cannot tell or take.
+//! Handles share one backend and differ in the owner of the rows and subscriptions that they make. A session ends with
+//! its last handle: its subscriptions at once, its rows with the word that its keeper gets. The backend ends with the
+//! last handle of all, without a word to Redis; only `leave` says goodbye, because that can fail and takes time, which
+//! a drop cannot tell or take.
 
 use std::fmt;
 use std::sync::Arc;
@@ -31,9 +32,11 @@ use crate::Presence;
 ///
 /// It differs from a node in this: no peer can confirm a write
 /// ([`acknowledged`](Presence::acknowledged) takes [`Ack::Local`] only), elements of lists have no owners,
-/// [`homed`](Presence::homed) changes nothing, and there is no [`Tracking`](crate::Tracking) and no [`Watching`](crate::Watching).
+/// [`homed`](Presence::homed) changes nothing, and there is no [`Tracking`](crate::Tracking) and no
+/// [`Watching`](crate::Watching).
 ///
-/// Dropping the last clone is a crash to others: what this node owned goes when its lease ends. [`leave`](Self::leave) lets it go at once.
+/// Dropping the last clone is a crash to others: what this node owned goes when its lease ends. [`leave`](Self::leave)
+/// lets it go at once.
 #[derive(Clone)]
 pub struct RedisPresence {
     pub(super) scope: Arc<Scope>,
@@ -128,7 +131,8 @@ impl RedisPresence {
         &self.scope.backend.name
     }
 
-    /// Leaves: commands are refused from now on, subscriptions end, and what this node and its sessions owned goes before this returns.
+    /// Leaves: commands are refused from now on, subscriptions end, and what this node and its sessions owned goes
+    /// before this returns.
     ///
     /// # Errors
     /// [`Error::Backend`] when it could not be done within five command timeouts: says what is left, and when it goes.

@@ -1,7 +1,8 @@
 //! A command that takes rows of this process away, from before it is sent until its outcome is known.
 //!
-//! The belongings must neither forget what may still stand nor write again what is gone. So it forgets with Redis's word, leaves what is being taken
-//! away out of what it writes again meanwhile, and lets an audit decide when there is no word, as when the waiting future was dropped.
+//! The belongings must neither forget what may still stand nor write again what is gone. So it forgets with Redis's
+//! word, leaves what is being taken away out of what it writes again meanwhile, and lets an audit decide when there is
+//! no word, as when the waiting future was dropped.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,7 @@
 //! Redis's answers in the shapes of the API.
 //!
-//! A Redis has two protocols, and the address or the caller's client chooses one. RESP2 has an array where RESP3 has a set or a map.
+//! A Redis has two protocols, and the address or the caller's client chooses one. RESP2 has an array where RESP3 has a
+//! set or a map.
 
 use bytes::Bytes;
 use redis::Value;

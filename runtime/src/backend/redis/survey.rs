@@ -1,8 +1,8 @@
 //! Whether a Redis is one that a presence can work on, asked once when it connects.
 //!
-//! A node of a Redis Cluster has only a share of the keys, so it is refused. The rest is told to the operator: a Redis that may throw leases and the records of owners
-//! away when its memory is full, and a database that looks as if it were apart from others. Nothing here depends on the answers, and a user who may not
-//! ask is not told.
+//! A node of a Redis Cluster has only a share of the keys, so it is refused. The rest is told to the operator: a Redis
+//! that may throw leases and the records of owners away when its memory is full, and a database that looks as if it
+//! were apart from others. Nothing here depends on the answers, and a user who may not ask is not told.
 
 use headcount_presence::Error;
 

@@ -1,8 +1,9 @@
 //! The connection for messages, shared by all subscriptions of this process.
 //!
-//! Redis is asked once for each topic or pattern, and messages are fanned out here. When the connection breaks it is made again, all names are
-//! subscribed to again, and then each of their subscribers hears a [`Gap`](Event::Gap) of an unknown number: what was published
-//! meanwhile is gone. They hear one too when more messages came than this process could hand out ([`incoming`](super::incoming)). A subscription is confirmed when Redis has confirmed it.
+//! Redis is asked once for each topic or pattern, and messages are fanned out here. When the connection breaks it is
+//! made again, all names are subscribed to again, and then each of their subscribers hears a [`Gap`](Event::Gap) of an
+//! unknown number: what was published meanwhile is gone. They hear one too when more messages came than this process
+//! could hand out ([`incoming`](super::incoming)). A subscription is confirmed when Redis has confirmed it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -79,7 +80,8 @@ impl Topics {
         self.subscribers.close();
     }
 
-    /// Asks for a name; what is returned resolves when Redis has confirmed or refused it. To be called for every subscriber, in order.
+    /// Asks for a name; what is returned resolves when Redis has confirmed or refused it. To be called for every
+    /// subscriber, in order.
     pub(super) fn ask(&self, kind: Kind, name: &[u8]) -> oneshot::Receiver<Result<(), Fault>> {
         let (confirm, confirmed) = oneshot::channel();
         // Without the task the receiver says so.
@@ -300,7 +302,8 @@ async fn within<T>(limit: Duration, work: impl Future<Output = Result<T, RedisEr
     timeout(limit, work).await.unwrap_or_else(|_| Err(std::io::Error::from(std::io::ErrorKind::TimedOut).into()))
 }
 
-/// Whether a pattern matches a topic only because both stand behind a prefix: by itself an empty text matches an empty pattern only.
+/// Whether a pattern matches a topic only because both stand behind a prefix: by itself an empty text matches an empty
+/// pattern only.
 pub(super) fn is_beyond(pattern: &[u8], topic: &[u8]) -> bool {
     topic.is_empty() && !pattern.is_empty()
 }

@@ -57,8 +57,8 @@ A node that keeps its data in a Redis:
 
 #[derive(Debug, Default, Args)]
 pub(crate) struct NodeTask {
-    /// The node's name, unique among live nodes, at most 63 bytes [default: host name and port; over a Redis, host name and a
-    /// random number]
+    /// The node's name, unique among live nodes, at most 63 bytes [default: host name and port; over a Redis, host name
+    /// and a random number]
     #[arg(long)]
     pub(crate) name: Option<String>,
     /// Where to listen, UDP and TCP alike; of a range of ports, such as 127.0.0.1:7946-7955, the first that is free,
@@ -73,8 +73,8 @@ pub(crate) struct NodeTask {
     /// Exit when no seed is reached, instead of going on alone
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) require_join: Option<String>,
-    /// Where the data is: `cluster`, or a Redis as redis://user:password@host:port/database. Other users of the machine can see
-    /// flags, so put a password into `HEADCOUNT_BACKEND` or the configuration file [default: cluster]
+    /// Where the data is: `cluster`, or a Redis as redis://user:password@host:port/database. Other users of the machine
+    /// can see flags, so put a password into `HEADCOUNT_BACKEND` or the configuration file [default: cluster]
     #[arg(long, value_name = "cluster|REDIS-URL")]
     pub(crate) backend: Option<String>,
     /// Do not read standard input; a node in the background of a terminal needs this
@@ -101,7 +101,8 @@ pub(crate) struct ClusterFlags {
     /// How long to look for a seed before going on alone [default: 10s]
     #[arg(long, value_name = "TIME")]
     pub(crate) join_timeout: Option<String>,
-    /// Whether pops, locks and homed counters need a majority of the nodes to be up; the same on all nodes [default: any]
+    /// Whether pops, locks and homed counters need a majority of the nodes to be up; the same on all nodes
+    /// [default: any]
     #[arg(long, value_name = "any|majority")]
     pub(crate) home_requires: Option<String>,
     /// The nodes that a majority is counted among, by name, separated by commas [default: all]
@@ -128,8 +129,8 @@ something failed, and 130 when the import was stopped.
 #[cfg_attr(not(feature = "redis"), allow(dead_code))]
 #[derive(Debug, Args)]
 pub(crate) struct ImportTask {
-    /// The Redis to copy from: redis://user:password@host:port/database; rediss:// is TLS. Other users of the machine can see
-    /// arguments, so put an address with a password into `HEADCOUNT_IMPORT_FROM`
+    /// The Redis to copy from: redis://user:password@host:port/database; rediss:// is TLS. Other users of the machine
+    /// can see arguments, so put an address with a password into `HEADCOUNT_IMPORT_FROM`
     #[arg(env = "HEADCOUNT_IMPORT_FROM", hide_env_values = true, value_name = "REDIS-URL")]
     pub(crate) from: String,
     /// Copy only the keys that match this glob

@@ -85,7 +85,8 @@ impl Talk {
         }
     }
 
-    /// Waits while [`listen`] prints what subscriptions bring. Returns why it ends: the node is gone, or nobody reads standard output.
+    /// Waits while [`listen`] prints what subscriptions bring. Returns why it ends: the node is gone, or nobody reads
+    /// standard output.
     async fn listen_on(&self) -> Failure {
         tokio::select! {
             end = self.console.ended() => failure(end),

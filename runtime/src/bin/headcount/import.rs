@@ -1,9 +1,9 @@
 //! `headcount import`: joins a cluster, copies a Redis into it, and leaves.
 //!
-//! It is a member like any other while it copies, so what it writes is confirmed by a peer before it counts. Its name is always the
-//! same: two imports into one cluster at a time would both find a list missing, and the name lets only one of them in; another waits
-//! for it as long as it looks for seeds.
-//! The summary goes to standard output, progress and everything else to stderr.
+//! It is a member like any other while it copies, so what it writes is confirmed by a peer before it counts. Its name
+//! is always the same: two imports into one cluster at a time would both find a list missing, and the name lets only
+//! one of them in; another waits for it as long as it looks for seeds. The summary goes to standard output, progress
+//! and everything else to stderr.
 
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -28,8 +28,8 @@ const NAME: &str = "import";
 /// How long a peer may take to confirm a write.
 const CONFIRMED_IN: Duration = Duration::from_secs(10);
 
-/// Gossip rounds before the first key is compared with what is there: by then the cluster knows what an import that was killed a moment ago
-/// had told only one node.
+/// Gossip rounds before the first key is compared with what is there: by then the cluster knows what an import that was
+/// killed a moment ago had told only one node.
 const SETTLING_ROUNDS: u32 = 10;
 
 /// Copies a Redis into a cluster.
@@ -114,7 +114,8 @@ async fn copy(
     import.run(&node.presence().acknowledged(Ack::Peers(1), CONFIRMED_IN), show).await
 }
 
-/// Says goodbye, also after a failure: a node that only vanishes is Down for a while, and keeps its name from the next import.
+/// Says goodbye, also after a failure: a node that only vanishes is Down for a while, and keeps its name from the next
+/// import.
 async fn leave(node: Node) {
     let report = node.leave().await;
     if !report.unconfirmed.is_empty() {
@@ -128,7 +129,8 @@ fn stopped(signal: &str, keys: u64) -> ExitCode {
     ExitCode::from(STOPPED)
 }
 
-/// The settings of a member that is there for a while: it may share a file with a node, so name and address are its own.
+/// The settings of a member that is there for a while: it may share a file with a node, so name and address are its
+/// own.
 fn load(task: &ImportTask) -> Result<Config, ConfigError> {
     let layers = layers(&task.cluster)?.flag("--name", Some(NAME))?;
     if task.listen.is_some() {

@@ -1,7 +1,8 @@
 //! Lines on their way to stderr.
 //!
-//! A thread of their own writes them. A reader that stands still, as `| less`, Ctrl-S or a hung log shipper do, stops that thread and never the
-//! node: what does not fit into the buffer meanwhile is dropped, and the log says how many lines that were.
+//! A thread of their own writes them. A reader that stands still, as `| less`, Ctrl-S or a hung log shipper do, stops
+//! that thread and never the node: what does not fit into the buffer meanwhile is dropped, and the log says how many
+//! lines that were.
 
 use std::io::{self, Write};
 use std::mem;

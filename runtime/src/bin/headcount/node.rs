@@ -143,8 +143,8 @@ pub(crate) fn layers(flags: &ClusterFlags) -> Result<Layers, ConfigError> {
 }
 
 /// Says when the node is ready and answers the console; ends when the console says so. Commands that read or write
-/// wait until the node is ready, because before it a read would show less than the cluster knows; `MEMBERS`, `STATS` and
-/// `QUIT` do not, because an operator wants to know why it takes so long.
+/// wait until the node is ready, because before it a read would show less than the cluster knows; `MEMBERS`, `STATS`
+/// and `QUIT` do not, because an operator wants to know why it takes so long.
 async fn serve(node: &impl Served, with_console: bool, output: &Output) -> Told {
     // Opened first, so that what is typed meanwhile is not lost to the terminal's own line buffer.
     let input = with_console.then(Input::start);

@@ -1,6 +1,7 @@
 //! What the program runs: a node of a cluster, or one over a Redis.
 //!
-//! Both give the same program. Where they differ in kind (there is one copy over a Redis, so no digest) the answer says why.
+//! Both give the same program. Where they differ in kind (there is one copy over a Redis, so no digest) the answer says
+//! why.
 
 use std::fmt::Display;
 

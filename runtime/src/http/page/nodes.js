@@ -5,7 +5,10 @@ import { drawRing } from "./ring.js";
 const byId = (id) => document.getElementById(id);
 const orNothing = (value, shown) => (value === null ? "" : shown(value));
 
-/** The troubles of a node with others that are up, in words. Links with dead nodes say nothing that their own rows do not. */
+/**
+ * The troubles of a node with others that are up, in words. Links with dead nodes say nothing that their own rows do
+ * not.
+ */
 function links({ answer, error } = {}, isUp) {
   if (error) return element("td", error, "bad text");
   const troubles = Object.entries(answer?.troubles ?? {}).filter(([other]) => isUp(other)).map(([other, trouble]) => `${other}: ${trouble}`);

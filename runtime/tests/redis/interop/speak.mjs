@@ -1,5 +1,5 @@
-// Colyseus' `RedisPresence`, asked line by line: `[method, ..arguments]` in, `{"answer": ..}` or `{"error": ".."}` out. What it hears on
-// topics comes as `{"heard": [topic, data]}` in between.
+// Colyseus' `RedisPresence`, asked line by line: `[method, ..arguments]` in, `{"answer": ..}` or `{"error": ".."}` out.
+// What it hears on topics comes as `{"heard": [topic, data]}` in between.
 import { createInterface } from "node:readline";
 import { RedisPresence } from "@colyseus/redis-presence";
 

@@ -1,4 +1,5 @@
-//! Counters that are only counted at their homes, by steps of one sign: no sum is given twice, and sums grow by what was asked for.
+//! Counters that are only counted at their homes, by steps of one sign: no sum is given twice, and sums grow by what
+//! was asked for.
 
 use headcount::{Command, Error, Reply};
 
@@ -59,8 +60,9 @@ fn shown(excuses: &Excuses, counts: &[&Asked], read: &Asked, verdict: &mut Verdi
     }
 }
 
-/// Between two sums lies what was asked for meanwhile: nothing was lost, and nothing was counted twice. The latter is judged while all could talk to each other
-/// since all held the same: of a home that was cut off, what it had counted unheard comes to light later, though another has counted it too.
+/// Between two sums lies what was asked for meanwhile: nothing was lost, and nothing was counted twice. The latter is
+/// judged while all could talk to each other since all held the same: of a home that was cut off, what it had counted
+/// unheard comes to light later, though another has counted it too.
 fn growth(excuses: &Excuses, key: &Key, counts: &[&Asked], verdict: &mut Verdict) {
     for later in counts {
         let Some(after) = sum(later) else { continue };

@@ -91,7 +91,8 @@ fn popped(asked: &Asked, key: &Bytes) -> Option<Bytes> {
     }
 }
 
-/// What is left at the end was not popped; and nothing that is neither left nor popped was lost, when every outcome is known and every pusher lives.
+/// What is left at the end was not popped; and nothing that is neither left nor popped was lost, when every outcome is
+/// known and every pusher lives.
 fn judge_rest(Queue { excuses, key, asks, pushed, popped }: &Queue, verdict: &mut Verdict) {
     let history = excuses.history;
     let Some(last) = history.samples.last().filter(|last| last.at >= history.calm_at && last.is_whole()) else {
@@ -141,7 +142,8 @@ fn judge_rest(Queue { excuses, key, asks, pushed, popped }: &Queue, verdict: &mu
 /// Whether it is not known what a pop took.
 fn is_unknown_pop(excuses: &Excuses, asked: &Asked, command: &Command) -> bool {
     let history = excuses.history;
-    // Given up by its client, it is put back; by a process that died then, or might not hear what was popped for it and died, nobody knows.
+    // Given up by its client, it is put back; by a process that died then, or might not hear what was popped for it and
+    // died, nobody knows.
     let is_put_back = || {
         let died = asked.process.and_then(|process| history.ended(process));
         let lived_on = |given_up: u64| {
@@ -194,7 +196,8 @@ fn served(Queue { excuses, key, asks, pushed, popped }: &Queue, verdict: &mut Ve
 /// How much longer somebody must have waited, and goes on waiting, for an element to have been his for sure.
 const CLEARLY_MS: u64 = 1_000;
 
-/// Who pops after having waited, while somebody else has waited for the same key for longer, by his own clock too, and goes on.
+/// Who pops after having waited, while somebody else has waited for the same key for longer, by his own clock too, and
+/// goes on.
 fn lines(Queue { excuses, key, asks, .. }: &Queue, verdict: &mut Verdict) {
     let began = |asked: &Asked| excuses.clocks.at(asked.done_at());
     let waiters: Vec<&Asked> =

@@ -1,11 +1,13 @@
 //! When a key's home may give an answer twice.
 //!
-//! Never while all is quiet between the two answers. Under `majority` the manual names the exceptions: more than half of the nodes that were there ended (perhaps all that had
-//! the first answer), a node joined a split cluster, or a node started where it reached none of the others and went on alone. Under `any` every partition is an exception, and
-//! nodes that come and go are one only after the process that got the first answer has ended ([`handover`](crate::checkers::handover)).
+//! Never while all is quiet between the two answers. Under `majority` the manual names the exceptions: more than half
+//! of the nodes that were there ended (perhaps all that had the first answer), a node joined a split cluster, or a node
+//! started where it reached none of the others and went on alone. Under `any` every partition is an exception, and
+//! nodes that come and go are one only after the process that got the first answer has ended
+//! ([`handover`](crate::checkers::handover)).
 //!
-//! If all running nodes were together after the first answer and held the same data, each of them has it, and these exceptions are over. Then only two are left: a node became
-//! ready without that data, or all of those nodes ended.
+//! If all running nodes were together after the first answer and held the same data, each of them has it, and these
+//! exceptions are over. Then only two are left: a node became ready without that data, or all of those nodes ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +33,8 @@ pub(super) struct Excuses<'a> {
 /// A moment at which all that ran were together and held the same.
 struct Settled<'a> {
     sample: &'a Sample,
-    /// Equal for moments from one to the next of which some process lived: what all had at the first, all have at the last.
+    /// Equal for moments from one to the next of which some process lived: what all had at the first, all have at the
+    /// last.
     age: usize,
 }
 
@@ -122,7 +125,8 @@ impl<'a> Excuses<'a> {
         Some(self.settled[..until].last()?.sample.at)
     }
 
-    /// When all held the same for the last time before `from`, if the same processes run, hold each other for Up and are linked until `to`.
+    /// When all held the same for the last time before `from`, if the same processes run, hold each other for Up and
+    /// are linked until `to`.
     pub(super) fn steady_since(&self, from: u64, to: u64) -> Option<u64> {
         let begin = self.settled[..self.settled.partition_point(|settled| settled.sample.at <= from)].last()?.sample;
         let there: Vec<Origin> = begin.running().map(|(_, seen)| seen.origin).collect();
@@ -145,7 +149,8 @@ impl<'a> Excuses<'a> {
         (samples.all(is_steady) && !begin.running().any(suspects)).then_some(begin.at)
     }
 
-    /// The last time before then at which all that ran had what an answer stands for: its caller has it when it is answered.
+    /// The last time before then at which all that ran had what an answer stands for: its caller has it when it is
+    /// answered.
     fn had_by_all(&self, answered: &Asked, by: u64) -> Option<&'a Sample> {
         let (at, _) = answered.answer.as_ref()?;
         let lineage = self.history.lineage(answered.process?);
@@ -157,7 +162,8 @@ impl<'a> Excuses<'a> {
         settled.iter().rfind(|last| last.age == first.age).map(|last| last.sample)
     }
 
-    /// Whether what all had at a moment may be lost, or unknown to somebody who serves: all that had it have ended, or one is ready that has not all of it.
+    /// Whether what all had at a moment may be lost, or unknown to somebody who serves: all that had it have ended, or
+    /// one is ready that has not all of it.
     fn is_lost(&self, since: &Sample, to: u64) -> bool {
         let there: BTreeSet<Origin> = since.running().map(|(_, seen)| seen.origin).collect();
         if there.iter().all(|origin| self.history.ended(*origin).is_some_and(|until| until <= to)) {

@@ -69,7 +69,8 @@ fn won(asked: &Asked) -> bool {
     matches!(asked.answer, Some((_, Ok(Reply::Ok | Reply::Integer(1) | Reply::Bulk(_)))))
 }
 
-/// Anything else that writes may have ended it, from when it was asked until it was answered, or for ever when its outcome is unknown.
+/// Anything else that writes may have ended it, from when it was asked until it was answered, or for ever when its
+/// outcome is unknown.
 fn end(asked: &Asked, question: &Question) -> Option<End> {
     let has_done_nothing = done(asked) == Done::No || matches!(asked.answer, Some((_, Ok(Reply::Integer(0)))));
     if question.is_read() || wanted(question).is_some() || has_done_nothing {
@@ -93,7 +94,8 @@ impl Locks<'_> {
         self.ends.iter().any(|(asked, until)| *asked <= by && *until >= from)
     }
 
-    /// Whether his life of it is not over by then: everybody hides it by his own clock, and whoever removes it goes by his.
+    /// Whether his life of it is not over by then: everybody hides it by his own clock, and whoever removes it goes by
+    /// his.
     fn lasts(&self, holder: &Holder, by: u64) -> bool {
         let shown = || self.excuses.clocks.between(holder.asked.at, by);
         holder.deadline.is_none_or(|deadline| shown().is_before(deadline))

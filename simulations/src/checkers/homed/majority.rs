@@ -1,8 +1,9 @@
 //! For how long the answers of a majority hold: for each moment at which one was given, when it may have been lost.
 //!
-//! It is lost when more than half of the nodes that were ready then have ended, when a node joined a split cluster, or when a node was ready that had met none of the others, nor a
-//! node that had met them. A lost answer stays lost, so there is one time for each beginning. Every two answers of a key ask for it, so what does not depend on the beginning is
-//! computed once.
+//! It is lost when more than half of the nodes that were ready then have ended, when a node joined a split cluster, or
+//! when a node was ready that had met none of the others, nor a node that had met them. A lost answer stays lost, so
+//! there is one time for each beginning. Every two answers of a key ask for it, so what does not depend on the
+//! beginning is computed once.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,7 +51,8 @@ impl<'a> Majority<'a> {
         }
     }
 
-    /// Whether all that had an answer may have ended from one time to another, or somebody joined while the cluster was split, or began another.
+    /// Whether all that had an answer may have ended from one time to another, or somebody joined while the cluster was
+    /// split, or began another.
     pub(super) fn is_lost(&self, from: u64, to: u64) -> bool {
         let known = self.lost.borrow().get(&from).copied();
         let lost = known.unwrap_or_else(|| {

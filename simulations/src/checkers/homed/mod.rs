@@ -2,15 +2,17 @@
 //!
 //! - sums of counters that are only counted at their home, with steps of one sign, differ
 //! - and grow by no less than was answered and, while nobody was cut off, by no more than was asked for in between
-//! - each element that was pushed once is popped at most once, and what was popped and is left was pushed; no more is lost than pops whose outcome is unknown
+//! - each element that was pushed once is popped at most once, and what was popped and is left was pushed; no more is
+//!   lost than pops whose outcome is unknown
 //! - an element goes to who has waited longest for it, and nobody waits beside one while all is quiet
-//! - of two `SET NX` of a key only one wins, unless something was asked for that may have ended the first; and the key holds what the winner wrote, until
-//!   its life is over
+//! - of two `SET NX` of a key only one wins, unless something was asked for that may have ended the first; and the key
+//!   holds what the winner wrote, until its life is over
 //! - no two `GETSET` or compare-and-sets of a key replace the same value, when it was written once
 //! - whoever reads on the same process after his homed call was answered sees what it wrote
 //!
-//! When that is promised is in [`excuses`]. An answer that says that the outcome is unknown may stand for any outcome, and so may a call that was never
-//! answered; one that says `TRYAGAIN`, or any error by which nothing was done, had no effect.
+//! When that is promised is in [`excuses`]. An answer that says that the outcome is unknown may stand for any outcome,
+//! and so may a call that was never answered; one that says `TRYAGAIN`, or any error by which nothing was done, had no
+//! effect.
 
 mod counters;
 mod elements;

@@ -10,7 +10,8 @@ use super::{Done, Key, Question, all_differ, done};
 use crate::checkers::Verdict;
 use crate::history::Asked;
 
-/// `GETSET` answers what it replaced, and so does a compare-and-set that found what it expected, where a plan's client tells of it.
+/// `GETSET` answers what it replaced, and so does a compare-and-set that found what it expected, where a plan's client
+/// tells of it.
 pub(super) fn judge(excuses: &Excuses, key: &Key, verdict: &mut Verdict) {
     let mut written: BTreeMap<Bytes, Vec<&Asked>> = BTreeMap::new();
     let mut is_removed = false;

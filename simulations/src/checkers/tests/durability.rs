@@ -31,7 +31,8 @@ fn forget(history: &mut History, node: usize, author: Origin, from: u64) {
 
 #[test]
 fn what_was_acknowledged_by_who_took_a_new_incarnation_is_there_in_the_end() {
-    // The first node goes on under another origin, and everybody forgets the one that wrote, from the beginning or after having heard of it.
+    // The first node goes on under another origin, and everybody forgets the one that wrote, from the beginning or
+    // after having heard of it.
     let go_on = |history: &mut History, lives: bool| {
         let (at, old, new) = (27_000, history.processes[0].origin, Origin(77));
         history.processes[0].until = Some((at, if lives { End::Reincarnated } else { End::Died }));

@@ -212,7 +212,8 @@ fn who_publishes_on_the_subscriber_s_node_needs_no_link() {
     }
 }
 
-/// A message waits with the subscriber's node until all is there that its publisher had written before, and that may wait for a third node's writes.
+/// A message waits with the subscriber's node until all is there that its publisher had written before, and that may
+/// wait for a third node's writes.
 #[test]
 fn what_waits_for_a_thirds_writes_is_not_missed_while_that_cannot_tell_of_them() {
     let lags = |history: &mut History| {

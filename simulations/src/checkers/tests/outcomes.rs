@@ -175,7 +175,8 @@ fn what_the_dead_did_stays_seen_when_they_are_forgotten() {
     assert!(verdict.broken.iter().any(|breach| breach.words.contains("now knows it up to None")), "{verdict:?}");
 }
 
-/// A node's deletion also removes what it had counted and seen deleted, on nodes that the first deletion has not reached.
+/// A node's deletion also removes what it had counted and seen deleted, on nodes that the first deletion has not
+/// reached.
 #[test]
 fn an_answer_follows_from_a_deletion_that_overtook_another() {
     let mut told = Told(Vec::new());

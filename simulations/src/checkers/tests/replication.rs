@@ -1,4 +1,5 @@
-//! G1 and G4: nodes hold the same, know more and more, and whoever is ready has what the others had; and nobody living is given up.
+//! G1 and G4: nodes hold the same, know more and more, and whoever is ready has what the others had; and nobody living
+//! is given up.
 
 use super::*;
 

@@ -50,7 +50,8 @@ fn a_host_whose_datagrams_are_blocked_lives_by_its_links() {
     });
 }
 
-/// Gossip takes the links: who joins learns of a host that it gets no datagram from, and such a host learns who has joined.
+/// Gossip takes the links: who joins learns of a host that it gets no datagram from, and such a host learns who has
+/// joined.
 #[test]
 fn nodes_join_whose_datagrams_or_those_of_others_are_blocked() {
     for (host, joiner) in [(0, 4), (4, 0), (2, 2), (0, 0), (4, 4)] {

@@ -1,7 +1,9 @@
-//! Blocked pops: whoever takes what they were offered, wherever their homes go, they neither miss an element nor lose one.
+//! Blocked pops: whoever takes what they were offered, wherever their homes go, they neither miss an element nor lose
+//! one.
 //!
-//! A home offers an element to who has waited longest, and the caller comes for it with a call of its own. Between the two anything
-//! can happen: the element is taken, the home changes, the caller goes away. The waiter must keep its place or be gone for good.
+//! A home offers an element to who has waited longest, and the caller comes for it with a call of its own. Between the
+//! two anything can happen: the element is taken, the home changes, the caller goes away. The waiter must keep its
+//! place or be gone for good.
 
 use std::time::Duration;
 
@@ -26,7 +28,8 @@ async fn an_element_that_lies_ready_for_a_dropped_pop_goes_back() {
     assert_eq!(presence.llen("q").await.unwrap(), 1, "the element is lost");
 }
 
-/// A waiter whose offer was taken by another caller returns to its place in the line, also for elements that came to its other lists meanwhile.
+/// A waiter whose offer was taken by another caller returns to its place in the line, also for elements that came to
+/// its other lists meanwhile.
 #[test]
 fn a_blocked_pop_whose_offer_was_taken_is_offered_the_other_list() {
     let mut world = World::new(2);
@@ -100,7 +103,8 @@ fn a_late_word_of_a_former_home_is_not_taken_for_a_registration() {
     assert_eq!(wait.try_recv().unwrap(), Some(Ok(Some((key(&name), key("a"))))), "it hangs beside {left:?}");
 }
 
-/// A home that is its own caller refuses its own claim as too busy. It must not offer and refuse the element again and again.
+/// A home that is its own caller refuses its own claim as too busy. It must not offer and refuse the element again and
+/// again.
 #[test]
 fn settling_ends_where_the_home_has_no_room_for_its_own_claim() {
     let mut world = World::new(2);
@@ -137,8 +141,8 @@ fn a_reincarnated_node_leaves_no_waiter_behind() {
     world.assert_at_rest();
 }
 
-/// A claim may be asked for twice, be answered once in vain, and be carried out the second time. It must not cost the blocked pop the place in
-/// the line that it has taken anew meanwhile.
+/// A claim may be asked for twice, be answered once in vain, and be carried out the second time. It must not cost the
+/// blocked pop the place in the line that it has taken anew meanwhile.
 #[test]
 fn a_claim_of_before_does_not_end_a_wait_that_nothing_was_offered_to() {
     let mut world = World::new(3);

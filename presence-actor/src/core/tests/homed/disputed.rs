@@ -1,4 +1,5 @@
-//! Elements that two homes have popped, the second because it had not heard of the first: one caller is given it, or it goes back once.
+//! Elements that two homes have popped, the second because it had not heard of the first: one caller is given it, or it
+//! goes back once.
 
 use headcount_cluster::GoneReason;
 
@@ -13,7 +14,8 @@ const ALL: [usize; 5] = [0, 1, 2, 3, 4];
 /// All but the first home.
 const OTHERS: [usize; 4] = [1, 2, 3, 4];
 
-/// The homes of a list of one element, 0 and then 4, have popped it, each for a call that nobody waits for any more, and nobody else has heard of either pop.
+/// The homes of a list of one element, 0 and then 4, have popped it, each for a call that nobody waits for any more,
+/// and nobody else has heard of either pop.
 struct Disputed {
     world: World,
     name: String,
@@ -141,8 +143,8 @@ fn an_element_that_neither_caller_was_given_goes_back_once() {
     }
 }
 
-/// It is not enough that more than half of the nodes have the pop: the next home may not have heard of it, and give the element to another
-/// caller.
+/// It is not enough that more than half of the nodes have the pop: the next home may not have heard of it, and give the
+/// element to another caller.
 #[test]
 fn an_element_of_a_lapsed_pop_does_not_go_back_while_a_home_may_still_give_it() {
     let (mut world, name, call) = popped_unheard(1, &["a"]);
@@ -164,8 +166,8 @@ fn an_element_of_a_lapsed_pop_does_not_go_back_while_a_home_may_still_give_it() 
     world.assert_at_rest();
 }
 
-/// A node that only the caller holds for Down may be the next home of the others, and may not have heard of the pop yet. So the caller waits
-/// for it too.
+/// A node that only the caller holds for Down may be the next home of the others, and may not have heard of the pop
+/// yet. So the caller waits for it too.
 #[test]
 fn an_element_does_not_go_back_while_a_home_that_only_its_caller_holds_for_down_may_give_it() {
     let (mut world, name, call) = popped_unheard(1, &["a"]);
@@ -237,7 +239,8 @@ fn the_word_about_another_callers_call_of_the_same_number_ends_no_doubt() {
     assert_eq!(world.elements(0, &name), ["b"], "a was given to 1");
 }
 
-/// The home of a list pops its one element for itself and gives up, cut off; the next home pops it for 3, which is given it.
+/// The home of a list pops its one element for itself and gives up, cut off; the next home pops it for 3, which is
+/// given it.
 fn popped_unheard_and_given_to_another() -> (World, String) {
     let (mut world, name, first) = popped_unheard(0, &["a"]);
     world.isolate(0);
@@ -335,8 +338,8 @@ fn who_leaves_says_first_that_it_leaves_an_element_to_others() {
     }
 }
 
-/// A caller that took the other for Gone, because it has not met it yet, would leave the element to it. The other does the same, and the
-/// element is lost.
+/// A caller that took the other for Gone, because it has not met it yet, would leave the element to it. The other does
+/// the same, and the element is lost.
 #[test]
 fn a_caller_that_was_never_met_is_not_taken_for_gone() {
     let mut world = with_majority(5);
@@ -386,7 +389,8 @@ fn a_caller_that_was_never_met_is_not_taken_for_gone() {
     assert_eq!(world.elements(0, &name), ["a"], "neither was given it");
 }
 
-/// If the order of their first pops decided, each of the two calls could leave the element to the other. This test passes by that order too.
+/// If the order of their first pops decided, each of the two calls could leave the element to the other. This test
+/// passes by that order too.
 #[test]
 fn of_three_pops_for_two_calls_the_element_goes_back() {
     let mut world = with_majority(5);
@@ -454,7 +458,8 @@ fn of_three_pops_for_two_calls_the_element_goes_back() {
     assert_eq!(world.elements(0, &name), ["a"], "neither was given it");
 }
 
-/// A node that has said who popped an element may hear afterwards of another pop, by a home that died before it could say anything itself.
+/// A node that has said who popped an element may hear afterwards of another pop, by a home that died before it could
+/// say anything itself.
 #[test]
 fn what_a_node_has_said_is_old_when_somebody_dies() {
     let mut world = with_majority(5);
@@ -533,8 +538,8 @@ fn who_popped_it_himself_may_know_of_a_later_pop() {
     assert!(world.elements(0, &name).is_empty(), "it was given to 2");
 }
 
-/// While a node leaves the element for one of its calls, it must not say that it was given it by the other. The caller that is to put the
-/// element back would leave it.
+/// While a node leaves the element for one of its calls, it must not say that it was given it by the other. The caller
+/// that is to put the element back would leave it.
 #[test]
 fn who_leaves_an_element_for_two_calls_was_given_it_by_neither() {
     let order: Vec<usize> = by_origin(&with_majority(5)).into_iter().filter(|node| [1, 2, 3].contains(node)).collect();

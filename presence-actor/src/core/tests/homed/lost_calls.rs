@@ -1,7 +1,8 @@
-//! Calls whose caller, home or answer is lost at the worst moment: nothing is applied twice, no element is lost, nothing stays behind.
+//! Calls whose caller, home or answer is lost at the worst moment: nothing is applied twice, no element is lost,
+//! nothing stays behind.
 //!
-//! With a majority required, a command that was carried out is answered only when enough nodes have it. In between the home may
-//! change, the caller may give up, and the link may break: what the caller is told then must be true.
+//! With a majority required, a command that was carried out is answered only when enough nodes have it. In between the
+//! home may change, the caller may give up, and the link may break: what the caller is told then must be true.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,8 +50,8 @@ fn a_call_that_is_given_up_again_before_its_home_has_answered_is_counted_once() 
     world.assert_at_rest();
 }
 
-/// The last of some nodes was thought Down, and the first, which took over its key, has carried out a call of its own that nobody
-/// else has heard of yet.
+/// The last of some nodes was thought Down, and the first, which took over its key, has carried out a call of its own
+/// that nobody else has heard of yet.
 fn with_unconfirmed_call_of_stand_in(
     nodes: usize,
     elements: &[&str],
@@ -104,7 +105,8 @@ async fn an_element_of_a_pop_that_is_dropped_before_peers_confirm_it_goes_back()
     assert_eq!(presence.llen("q").await, Ok(1), "the element is lost");
 }
 
-/// A home also puts the number of its own call into what it writes. Without it the next home would carry the call out again.
+/// A home also puts the number of its own call into what it writes. Without it the next home would carry the call out
+/// again.
 #[test]
 fn an_unconfirmed_count_of_the_home_itself_is_not_applied_twice_when_the_home_moves() {
     let (world, name, outcome) = after_return_of_home(&[], count);
@@ -246,8 +248,8 @@ fn an_element_taken_for_an_ended_call_goes_back_also_when_a_snapshot_says_so() {
     assert_eq!(world.elements(2, &name), ["a"], "{told:?}, but lost");
 }
 
-/// A node may have the answer as an operation, and the caller's word that it has heard it only from a snapshot of the caller. It must not keep
-/// the answer until the caller calls again.
+/// A node may have the answer as an operation, and the caller's word that it has heard it only from a snapshot of the
+/// caller. It must not keep the answer until the caller calls again.
 #[test]
 fn a_snapshot_of_a_caller_says_which_answers_it_has_heard() {
     let mut world = World::new(3);
@@ -309,8 +311,8 @@ fn a_snapshot_tells_what_each_of_two_homes_has_answered() {
     assert_eq!(call.outcome(), Some(Ok(Answer::Number(1))), "as its home has confirmed");
 }
 
-/// The answer comes as an operation while a snapshot is merged, and again with the snapshot. Counted twice, its element would go back though
-/// the caller has it.
+/// The answer comes as an operation while a snapshot is merged, and again with the snapshot. Counted twice, its element
+/// would go back though the caller has it.
 #[test]
 fn an_answer_that_comes_as_an_operation_beside_a_snapshot_counts_once() {
     let mut world = World::new(2);
@@ -331,8 +333,8 @@ fn an_answer_that_comes_as_an_operation_beside_a_snapshot_counts_once() {
     assert!(world.elements(0, &name).is_empty(), "it was given to the caller");
 }
 
-/// A caller that is given up for its silence after an element was taken for it, and comes back under another incarnation before it has
-/// heard of that.
+/// A caller that is given up for its silence after an element was taken for it, and comes back under another
+/// incarnation before it has heard of that.
 fn taken_for_who_was_given_up(mut world: World, blocks: bool, forgets_history: bool) {
     let name = world.key_of(0);
     for element in ["a", "b"] {
@@ -390,8 +392,8 @@ fn an_element_taken_for_a_caller_that_was_given_up_and_came_back_goes_back() {
     }
 }
 
-/// The home has said that no other caller can be given the element. To wait for nodes that have not heard of the pop would lose it if the
-/// caller dies.
+/// The home has said that no other caller can be given the element. To wait for nodes that have not heard of the pop
+/// would lose it if the caller dies.
 #[test]
 fn an_element_of_a_confirmed_pop_that_nobody_waits_for_goes_back_at_once() {
     let mut world = with_majority(3);
@@ -511,8 +513,8 @@ fn who_leaves_says_of_a_call_that_its_home_was_asked_that_nobody_knows() {
     assert!(world.nodes[1].is_flushed());
 }
 
-/// What is left of a list of one element when the caller of a pop leaves as soon as it says that it may, and its home lives, is Up, and
-/// is heard a moment later.
+/// What is left of a list of one element when the caller of a pop leaves as soon as it says that it may, and its home
+/// lives, is Up, and is heard a moment later.
 fn left_when_home_is_heard_after(world: &mut World, name: &str, nodes: &[usize]) -> Vec<String> {
     world.nodes[1].close();
     world.settle_calls(1);
@@ -593,7 +595,8 @@ fn who_leaves_waits_for_what_may_be_popped_for_a_call_that_was_given_up_before()
     assert_eq!(left_when_home_is_heard_after(&mut world, &name, &[0, 1, 2]), ["a"]);
 }
 
-/// The answer to a first withdrawal may come after the call was asked again. The node that leaves must still wait for the second.
+/// The answer to a first withdrawal may come after the call was asked again. The node that leaves must still wait for
+/// the second.
 #[test]
 fn a_withdrawal_of_before_says_nothing_of_what_was_asked_again() {
     let mut world = World::new(3);
@@ -649,8 +652,8 @@ fn a_home_that_was_asked_in_vain_is_not_waited_for() {
     world.assert_at_rest();
 }
 
-/// The home's confirmation counts also after the caller has given up. Without it the element would wait for every node that is Up, even for one
-/// to which there never is a link.
+/// The home's confirmation counts also after the caller has given up. Without it the element would wait for every node
+/// that is Up, even for one to which there never is a link.
 #[test]
 fn an_element_of_a_confirmed_pop_that_was_given_up_early_goes_back_beside_an_up_node_without_a_link() {
     let mut world = with_majority(5);

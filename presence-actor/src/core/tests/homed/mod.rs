@@ -384,7 +384,8 @@ fn a_side_without_a_majority_says_so_and_serves_again_after_the_heal() {
     world.assert_at_rest();
 }
 
-/// A refusal counts also when it comes from so far away that the question no longer does. Otherwise both homes would serve after a while.
+/// A refusal counts also when it comes from so far away that the question no longer does. Otherwise both homes would
+/// serve after a while.
 #[test]
 fn no_two_serve_while_somebody_far_away_talks_to_both() {
     let mut far = Far::new(World::new(3), 3);

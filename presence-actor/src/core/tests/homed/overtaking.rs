@@ -1,7 +1,7 @@
 //! What a node wrote, asked and is told, when one overtakes the other.
 //!
-//! Operations, questions to a home and the home's words travel side by side: their order on arrival is not that in which they were
-//! sent. A caller must not notice.
+//! Operations, questions to a home and the home's words travel side by side: their order on arrival is not that in
+//! which they were sent. A caller must not notice.
 
 use super::steps::key_where;
 use super::*;

@@ -1,8 +1,9 @@
 //! What tests of faults let happen: nodes that are of different opinions, stop, or are heard late.
 //!
-//! [`World`] delivers all that is under way and treats nodes alike. Here a test names the nodes that go on and the frames that
-//! arrive, one by one where their order matters, and each input is followed by [`settle`](crate::core::State::settle), as in the
-//! shell. Frames that are handed over come straight from their sender; none may be on the link at the same time.
+//! [`World`] delivers all that is under way and treats nodes alike. Here a test names the nodes that go on and the
+//! frames that arrive, one by one where their order matters, and each input is followed by
+//! [`settle`](crate::core::State::settle), as in the shell. Frames that are handed over come straight from their
+//! sender; none may be on the link at the same time.
 
 use bytes::Bytes;
 use headcount_cluster::{GoneReason, ring};

@@ -1,8 +1,10 @@
-//! Everything at once, at random: whatever comes together, no element is delivered twice, none is lost, and nothing hangs.
+//! Everything at once, at random: whatever comes together, no element is delivered twice, none is lost, and nothing
+//! hangs.
 //!
-//! Three nodes share three lists, each at home on another node, while frames arrive one by one or not, links break, nodes stop, are
-//! thought Down and come back, clocks are set, callers give up and histories are cut. Then all is well again for a while, and what
-//! was pushed is counted. What may happen is a storm's [`Weather`], because what is promised depends on it.
+//! Three nodes share three lists, each at home on another node, while frames arrive one by one or not, links break,
+//! nodes stop, are thought Down and come back, clocks are set, callers give up and histories are cut. Then all is well
+//! again for a while, and what was pushed is counted. What may happen is a storm's [`Weather`], because what is
+//! promised depends on it.
 
 use std::collections::BTreeSet;
 
@@ -286,7 +288,8 @@ impl Storm {
         }
     }
 
-    /// Carries one frame of each class between these pairs, unless one of the two is stopped, and again, up to so many times.
+    /// Carries one frame of each class between these pairs, unless one of the two is stopped, and again, up to so many
+    /// times.
     fn carry(&mut self, pairs: &[(usize, usize)], times: usize) {
         for _ in 0..times {
             let mut moved = false;
@@ -306,7 +309,8 @@ impl Storm {
         self.carry(&self.world.pairs(), times);
     }
 
-    /// A gossip round takes its time also where nobody gossips. Without faults, frames are never late by more than rounds allow.
+    /// A gossip round takes its time also where nobody gossips. Without faults, frames are never late by more than
+    /// rounds allow.
     fn round(&mut self, node: usize) {
         self.world.now = self.world.now.plus_ms(if self.weather.nodes_fail { 100 } else { 70 });
         if !self.stopped[node] {
@@ -457,7 +461,8 @@ proptest! {
     }
 }
 
-/// A link may break just when the caller tells the home that the call has ended. The caller must say it again, or the call stays open for ever.
+/// A link may break just when the caller tells the home that the call has ended. The caller must say it again, or the
+/// call stays open for ever.
 #[test]
 fn a_call_that_is_given_up_between_answer_and_confirmation_ends() {
     rage(
@@ -477,7 +482,8 @@ fn a_call_that_is_given_up_between_answer_and_confirmation_ends() {
     );
 }
 
-/// When a snapshot names an element that was popped for a call, the node must check whether its caller has dropped that call.
+/// When a snapshot names an element that was popped for a call, the node must check whether its caller has dropped that
+/// call.
 #[test]
 fn an_element_taken_for_a_dropped_blocked_pop_goes_back_also_when_a_snapshot_says_so() {
     rage(
@@ -559,7 +565,8 @@ fn a_blocked_pop_whose_claim_two_homes_carried_out_keeps_its_place() {
     );
 }
 
-/// A caller without a majority has said that it needs no answer any more, and learns only from a snapshot what was popped for it.
+/// A caller without a majority has said that it needs no answer any more, and learns only from a snapshot what was
+/// popped for it.
 #[test]
 fn an_element_popped_for_a_refused_call_is_not_lost_when_only_a_snapshot_tells_of_it() {
     rage(

@@ -1,7 +1,7 @@
 //! Who serves when nodes do not see the same: with broken links, stopped processes, slow links, splits and joiners.
 //!
-//! Two dangers stand against each other. Two homes may serve one key at a time, or one that has not learned what the other did;
-//! and none may serve at all though enough nodes could agree. Each test is for one of them.
+//! Two dangers stand against each other. Two homes may serve one key at a time, or one that has not learned what the
+//! other did; and none may serve at all though enough nodes could agree. Each test is for one of them.
 
 use std::collections::VecDeque;
 
@@ -22,7 +22,8 @@ fn answered(calls: &mut [Call]) -> usize {
     calls.iter_mut().filter_map(Call::outcome).count()
 }
 
-/// A node must not leave its view when a link breaks. Otherwise a node that talks to both sides would promise itself to two homes.
+/// A node must not leave its view when a link breaks. Otherwise a node that talks to both sides would promise itself to
+/// two homes.
 #[test]
 fn one_broken_link_does_not_make_two_homes_while_a_third_talks_to_both() {
     let mut world = World::new(3);
@@ -135,7 +136,8 @@ fn popped_while_home_is_stopped(world: &mut World) -> String {
     name
 }
 
-/// A home whose process was stopped must not take fresh consents for a continuation of the old ones, and serve what it knew before the stop.
+/// A home whose process was stopped must not take fresh consents for a continuation of the old ones, and serve what it
+/// knew before the stop.
 #[test]
 fn a_home_that_was_stopped_learns_what_was_taken_before_it_serves() {
     for mut world in [with_majority(3), World::new(3)] {
@@ -336,8 +338,8 @@ fn a_wrong_life_is_refused_where_the_call_is_made() {
     }
 }
 
-/// The first node is cut off after it has carried out a call of its own that nobody else has heard of; the others, once they may,
-/// carry out the same for the second node; then all is well again. Returns what both callers were told.
+/// The first node is cut off after it has carried out a call of its own that nobody else has heard of; the others, once
+/// they may, carry out the same for the second node; then all is well again. Returns what both callers were told.
 fn carried_out_on_both_sides(
     world: &mut World,
     name: &str,
@@ -371,7 +373,8 @@ fn cut_off_and_carried_out_again(
     [first.outcome(), second.outcome()]
 }
 
-/// While a home is cut off, others may give the same answer. So what it carried out just before must not be confirmed when it comes back.
+/// While a home is cut off, others may give the same answer. So what it carried out just before must not be confirmed
+/// when it comes back.
 #[test]
 fn what_was_carried_out_before_a_lapse_is_not_confirmed_after_it() {
     let mut world = with_majority(3);
@@ -393,15 +396,15 @@ fn an_element_that_was_popped_on_both_sides_is_given_once() {
     assert_eq!(world.elements(0, &name).len(), 0, "it was given to 1");
 }
 
-/// A home whose clock is ahead sets a lock that nobody else hears of; the others, whose clocks are right, give it to the second node.
-/// Returns what both callers were told.
+/// A home whose clock is ahead sets a lock that nobody else hears of; the others, whose clocks are right, give it to
+/// the second node. Returns what both callers were told.
 fn given_away_while_a_home_ahead_was_cut_off(world: &mut World, name: &str) -> [Option<Result<Answer>>; 2] {
     let lock = |who: &str| HomedCommand::SetNx { key: key(name), value: key(who), seconds: Some(300) };
     cut_off_and_carried_out_again(world, lock("lapsed"), lock("granted"))
 }
 
-/// A home whose clock is ahead writes just before it is cut off. Its stamp must not win over what the others grant meanwhile, or a caller is
-/// told that it has a lock that it does not have.
+/// A home whose clock is ahead writes just before it is cut off. Its stamp must not win over what the others grant
+/// meanwhile, or a caller is told that it has a lock that it does not have.
 #[test]
 fn a_lock_that_was_granted_is_not_taken_by_what_a_home_ahead_wrote_before_it_lapsed() {
     for ahead_ms in [0, 3_000, 50_000, 3_600_000] {
@@ -449,8 +452,8 @@ fn stamps_of_homes_do_not_run_ahead_while_views_change() {
     assert!(ahead <= 3_000, "{ahead} ms");
 }
 
-/// Consents are not renewed while nobody calls. Where messages take longer than the last consents still hold, a call must be confirmed all the
-/// same: no node was cut off.
+/// Consents are not renewed while nobody calls. Where messages take longer than the last consents still hold, a call
+/// must be confirmed all the same: no node was cut off.
 #[test]
 fn a_call_after_a_while_without_one_is_confirmed_though_consents_were_about_to_run_out() {
     for idle_rounds in 0..20 {
@@ -469,8 +472,9 @@ fn a_call_after_a_while_without_one_is_confirmed_though_consents_were_about_to_r
     }
 }
 
-/// A home, node 0, carries out a call of node 2 and is not heard; then node 1 is the key's home and carries it out too, after `before`. Node 2 has
-/// heard of both operations, of the first home's last, and not yet what comes of them. Returns the call, and that word of node 1.
+/// A home, node 0, carries out a call of node 2 and is not heard; then node 1 is the key's home and carries it out too,
+/// after `before`. Node 2 has heard of both operations, of the first home's last, and not yet what comes of them.
+/// Returns the call, and that word of node 1.
 fn carried_out_by_two(world: &mut World, command: HomedCommand, before: impl FnOnce(&mut World)) -> (Call, Vec<Sent>) {
     world.until_serving(0, &[0, 1, 2]);
     let (call, written) = (world.call(2, command), world.nodes[0].written());
@@ -512,7 +516,8 @@ fn heal_all(world: &mut World) {
     (0..3).for_each(|_| world.rest());
 }
 
-/// The next home says that enough nodes have what it wrote. That is not about what the silent home wrote: one number would be given twice.
+/// The next home says that enough nodes have what it wrote. That is not about what the silent home wrote: one number
+/// would be given twice.
 #[test]
 fn the_word_of_a_home_counts_for_what_it_wrote_itself() {
     let mut world = with_majority(3);
@@ -577,7 +582,8 @@ fn one_element_that_two_homes_took_for_one_call_is_not_lost() {
     }
 }
 
-/// A home, node 0, pops an element for a call of node 2, which hears of it; that home dies before it has said whether enough nodes have it.
+/// A home, node 0, pops an element for a call of node 2, which hears of it; that home dies before it has said whether
+/// enough nodes have it.
 fn popped_by_a_home_that_dies(world: &mut World, name: &str) -> Call {
     world.push(0, name, &["a"]);
     world.settle();

@@ -1,11 +1,13 @@
 //! Copying a Redis into a presence: once, key by key, and again without harm.
 //!
-//! A key is read whole and compared with what stands in its place. What stands there must be a part of what is to come (some of a set's members, some of
-//! a hash's fields with their values, the beginning of a list); then what is missing is added. So an import that was cut off is run again and goes on
-//! where it stopped, nothing is doubled, and nothing that the cluster has is overwritten unless that is asked for. This
-//! needs no notes of its own, which a crash could leave behind the truth.
+//! A key is read whole and compared with what stands in its place. What stands there must be a part of what is to come
+//! (some of a set's members, some of a hash's fields with their values, the beginning of a list); then what is missing
+//! is added. So an import that was cut off is run again and goes on where it stopped, nothing is doubled, and nothing
+//! that the cluster has is overwritten unless that is asked for. This needs no notes of its own, which a crash could
+//! leave behind the truth.
 //!
-//! Nothing is tried again here: a Redis that was lost may come back empty, and an import that went on would call itself complete.
+//! Nothing is tried again here: a Redis that was lost may come back empty, and an import that went on would call itself
+//! complete.
 //!
 //! - `source`: what a key holds; `target`: what is missing of it; `report`: what became of the keys
 

@@ -1,7 +1,7 @@
 //! What the keys of a Redis hold.
 //!
-//! A key is asked for its type, then for its deadline and content together. Its size is asked for before, so that what could not be
-//! taken anyway is not read.
+//! A key is asked for its type, then for its deadline and content together. Its size is asked for before, so that what
+//! could not be taken anyway is not read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};

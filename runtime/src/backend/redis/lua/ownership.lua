@@ -1,13 +1,16 @@
 -- Who owns which row. Every script begins with this file; `scripts.rs` says what stands where.
 --
--- A row is a kind ('s' a set's member, 'h' a hash's field, 'v' a string) and, but for a string, a name. Its record, in `rows:<key>`, has the
--- owners, each with the moment of its last write, and '1' before them when the value of a counter is not theirs alone. A row without a
--- record is shared. What an owner has is in `owned:<owner>`, by slot (key and row): '' for a member, '=' and a digest for a value, a number for
--- what it counted. Moments only grow, over restarts and losses too (`renew.lua`), so they say which of two writes is the newer.
+-- A row is a kind ('s' a set's member, 'h' a hash's field, 'v' a string) and, but for a string, a name. Its record, in
+-- `rows:<key>`, has the owners, each with the moment of its last write, and '1' before them when the value of a counter
+-- is not theirs alone. A row without a record is shared. What an owner has is in `owned:<owner>`, by slot (key and
+-- row): '' for a member, '=' and a digest for a value, a number for what it counted. Moments only grow, over restarts
+-- and losses too (`renew.lua`), so they say which of two writes is the newer.
 local meta, owner, call = KEYS[1], ARGV[1], redis.call
--- Deadlines of leases by origin; origins by name and names by origin; origins that have ended and whose rows are being dropped.
+-- Deadlines of leases by origin; origins by name and names by origin; origins that have ended and whose rows are being
+-- dropped.
 local LEASES, NAMES, NODES, DEAD = meta .. 'leases', meta .. 'names', meta .. 'nodes', meta .. 'dead'
--- When a command last changed the deadlines of keys with owned rows; which process this Redis is, the epoch since then, and with which moment it began.
+-- When a command last changed the deadlines of keys with owned rows; which process this Redis is, the epoch since then,
+-- and with which moment it began.
 local DEADLINES, RUN = meta .. 'deadlines', meta .. 'run'
 
 local function rows_of(key) return meta .. 'rows:' .. key end
@@ -29,7 +32,8 @@ end
 -- The moment of the latest write.
 local function latest() return tonumber(call('GET', meta .. 'seq') or '0') end
 
--- Which process this is: it differs after a restart and after another one was made the primary. '' when the user must not know.
+-- Which process this is: it differs after a restart and after another one was made the primary. '' when the user must
+-- not know.
 local function run_id()
   local told = redis.pcall('INFO', 'server')
   return type(told) == 'string' and string.match(told, 'run_id:(%x+)') or ''
@@ -106,7 +110,8 @@ local function erase_key(key)
   call('ZREM', DEADLINES, key)
 end
 
--- Begins a write to a key. What expired with it, or was removed by another program, has no owners any more. Returns 1 when there is no such key.
+-- Begins a write to a key. What expired with it, or was removed by another program, has no owners any more. Returns 1
+-- when there is no such key.
 local function begin(key)
   if call('EXISTS', key) == 1 then return 0 end
   if call('EXISTS', rows_of(key)) == 1 then erase_key(key) end
@@ -173,7 +178,8 @@ local function drop_row(who, slot, content)
   table.remove(record.owners, at)
   local last, value = #record.owners == 0, value_of(key, row)
   if not value then
-    -- It has expired, or somebody has removed it, and what stands there now is of another type: nothing of it is left to take.
+    -- It has expired, or somebody has removed it, and what stands there now is of another type: nothing of it is left
+    -- to take.
   elseif string.sub(row, 1, 1) == 's' then
     if last then remove_row(key, row) end
   elseif string.sub(content, 1, 1) == '=' then

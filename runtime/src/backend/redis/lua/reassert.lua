@@ -1,7 +1,9 @@
--- What the origins ARGV[2] had (one or several, by spaces) belongs to the origin ARGV[3] of the same node: what is left of it changes hands and becomes what the node
--- last made of it, what is gone is written again, and what somebody else has written since is theirs. From ARGV[4] on, in sixes: the session's suffix, the
--- slot, 's' or '=value' or 'ncount', the moment of that write; when the key expires ('' for never), and the moment at which that was so. Returns, in
--- twos, which of them, counted from 0, the node has lost, and why when another program stands in the way. Any other refusal ends it: what is left is for later.
+-- What the origins ARGV[2] had (one or several, by spaces) belongs to the origin ARGV[3] of the same node: what is left
+-- of it changes hands and becomes what the node last made of it, what is gone is written again, and what somebody else
+-- has written since is theirs. From ARGV[4] on, in sixes: the session's suffix, the slot, 's' or '=value' or 'ncount',
+-- the moment of that write; when the key expires ('' for never), and the moment at which that was so. Returns, in twos,
+-- which of them, counted from 0, the node has lost, and why when another program stands in the way. Any other refusal
+-- ends it: what is left is for later.
 local origin, lost, refusal = ARGV[3], {}, nil
 if not call('ZSCORE', LEASES, origin) then
   return redis.error_reply('LEASELOST the lease of ' .. origin .. ' has expired')
@@ -114,7 +116,8 @@ end
 local function meet(key, row, record, is, what, rest, moment)
   if not record then
     if what == 'n' then return join(key, row, new_record(true), is, rest, moment) end
-    -- Whether it came back with the Redis or was written after that, nobody knows, and what was granted then must stand.
+    -- Whether it came back with the Redis or was written after that, nobody knows, and what was granted then must
+    -- stand.
     return what == 's' and '' or 'STANDING a value of nobody stands there'
   end
   if what == 's' then

@@ -1,7 +1,10 @@
--- Renews the lease of ARGV[2] for ARGV[3] milliseconds. Tells what its owners have lost, and whose deadlines were changed, after the moment ARGV[4], which is that of
--- the latest heartbeat. ARGV[5] is the latest moment that the node was told by any answer, ARGV[6] the epoch that it knows, '' for none, and behind a space
--- the name for an epoch that begins now (both in one argument: Redis closes a connection that is no longer authenticated without a reason when it sends more than ten).
--- An epoch is what one process makes of its data: when another process answers, or moments have gone back, this Redis may have older data than nodes have seen. The first node that notices begins a new one. Nodes that know another epoch lose their origins, so that they write again under new ones all that they have.
+-- Renews the lease of ARGV[2] for ARGV[3] milliseconds. Tells what its owners have lost, and whose deadlines were
+-- changed, after the moment ARGV[4], which is that of the latest heartbeat. ARGV[5] is the latest moment that the node
+-- was told by any answer, ARGV[6] the epoch that it knows, '' for none, and behind a space the name for an epoch that
+-- begins now (both in one argument: Redis closes a connection that is no longer authenticated without a reason when it
+-- sends more than ten). An epoch is what one process makes of its data: when another process answers, or moments have
+-- gone back, this Redis may have older data than nodes have seen. The first node that notices begins a new one. Nodes
+-- that know another epoch lose their origins, so that they write again under new ones all that they have.
 local EPOCH = 2 ^ 36
 local origin, heard, told = ARGV[2], tonumber(ARGV[4]), tonumber(ARGV[5])
 local known, drawn = string.match(ARGV[6], '^(%x*) (%x+)$')

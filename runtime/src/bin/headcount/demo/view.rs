@@ -1,8 +1,8 @@
-//! What is shown while the demo runs: on a terminal a table with a progress bar that stays at the bottom, elsewhere plain
-//! lines, one a second.
+//! What is shown while the demo runs: on a terminal a table with a progress bar that stays at the bottom, elsewhere
+//! plain lines, one a second.
 //!
-//! The story goes above the table, line by line. Nothing here decides anything: a demo without a reader plays and checks
-//! the same.
+//! The story goes above the table, line by line. Nothing here decides anything: a demo without a reader plays and
+//! checks the same.
 
 use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
