@@ -19,9 +19,7 @@
 //! - `store/`: keys and rows, what readers see of them, and what watchers hear
 //! - `origin/`: streams of operations, their logs, and those that wait
 //! - `presences/`: how sessions that are present stand in rows
-//! - [`core`]: where these meet. `core/commands/`: what a command checks, answers and writes; `core/homed/`: commands
-//!   whose answer is unique in the cluster; `core/peer/`: push, repair, snapshots, readiness; `core/notices.rs`: what
-//!   an operator is told
+//! - [`core`]: where these meet
 //! - [`api`]: the trait [`Presence`]; [`command`]: commands as words
 //! - `told`: the lines of the log
 //! - [`handle`], [`local`], [`actor`], [`watch`], [`track`]: the shells
@@ -66,10 +64,10 @@ pub mod values;
 pub mod watch;
 mod wire;
 
-pub use crate::core::commands::inspect::{Inspected, Item, Most};
 pub use crate::core::homed::quorum::ForgetError;
 pub use crate::core::notices::Memory;
 pub use crate::core::peer::readiness::ReadyBy;
+pub use crate::core::replica::inspect::{Inspected, Item, Most};
 pub use ack::Ack;
 pub use api::{Presence, Result};
 pub use args::{Arg, ArgBytes, Args};

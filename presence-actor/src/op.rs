@@ -10,7 +10,7 @@
 use headcount_cluster::{Hlc, Origin, WallMs};
 use serde::{Deserialize, Serialize};
 
-use crate::answers::Answered;
+use crate::answers::{Answered, Taken};
 use crate::dot::Owner;
 use crate::element::ElementKey;
 use crate::raw::{Raw, Several};
@@ -202,6 +202,15 @@ impl<'a> Action<'a> {
             | Self::EndSession { .. }
             | Self::Push { .. }
             | Self::Settled { .. } => None,
+        }
+    }
+
+    /// The element that it pops.
+    pub(crate) fn taken(&self) -> Option<Taken> {
+        if let Self::Take { key, element, .. } = self {
+            Some(Taken { key: key.0.into(), element: *element })
+        } else {
+            None
         }
     }
 }

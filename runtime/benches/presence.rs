@@ -181,7 +181,8 @@ fn repair() {
     a.handle_alone(vec![]);
     b.handle_seeds_tried(1);
     for n in 0..MILLION {
-        let written = a.sadd(Owner::SHARED, format!("set-{}", n % 1000).as_bytes(), &[n.to_string().as_bytes()], now);
+        let written =
+            a.replica.sadd(Owner::SHARED, format!("set-{}", n % 1000).as_bytes(), &[n.to_string().as_bytes()], now);
         written.expect("a write");
     }
     link(&mut a, &mut b, now);
@@ -195,7 +196,7 @@ fn repair() {
         state.handle_link_down(peer.origin(), now);
     }
     for n in 0..100_u64 {
-        a.set(Owner::SHARED, name(n).as_bytes(), b"changed", None, now).expect("a write");
+        a.replica.set(Owner::SHARED, name(n).as_bytes(), b"changed", None, now).expect("a write");
     }
     let start = Instant::now();
     link(&mut a, &mut b, now);

@@ -41,16 +41,15 @@ impl State {
             self.events.push_back(StateEvent::DeclareGone(member.origin(), GoneReason::Reported));
             return;
         }
-        let ix = self.origins.intern(member.origin(), self.life.age());
-        self.origins.get_mut(ix).member = true;
+        let ix = self.replica.meet(member);
+        self.replica.origins.get_mut(ix).member = true;
         self.homed.missing.remove(&member.node);
-        self.change_standing(ix, Standing::Up, now);
+        self.replica.change_standing(ix, Standing::Up, now);
         let peer = self.peers.get_or_add(member);
         if !peer.up {
             peer.up = true;
-            peer.link.awaited_until = self.life.round() + FIRST_LINK_ROUNDS;
+            peer.link.awaited_until = self.replica.life.round() + FIRST_LINK_ROUNDS;
         }
-        self.keyspace.keep_spent = true;
         self.homed_member_changed();
         self.update_readiness();
     }
@@ -66,7 +65,7 @@ impl State {
             && self.origins.standing(ix) == Standing::Up
         {
             self.suspicions += 1;
-            self.change_standing(ix, Standing::Hidden { since: self.life.age() }, now);
+            self.replica.change_standing(ix, Standing::Hidden { since: self.life.age() }, now);
         }
         self.homed_member_changed();
         self.update_readiness();
@@ -90,7 +89,7 @@ impl State {
         if origin == self.origin() || self.origins.is_gone(origin) {
             return false;
         }
-        let ix = self.origins.intern(origin, self.life.age());
+        let ix = self.replica.intern(origin);
         if reason == GoneReason::GraceOver {
             let node = self.peers.get(&origin).map(|peer| peer.member.node.clone());
             self.homed.missing.extend(node.map(|node| (node, self.life.age())));
@@ -98,8 +97,7 @@ impl State {
                 self.hold(origin, SPENT_HOLD);
             }
         }
-        self.change_standing(ix, Standing::Gone, now);
-        self.doomed.push_back(ix);
+        self.replica.doom(ix, now);
         self.forget_peer(origin);
         self.drop_answers(origin);
         self.homed_peer_changed(origin, now);
@@ -108,23 +106,11 @@ impl State {
         true
     }
 
-    /// This node goes on under a new origin, because peers hold the old one for Gone. What it owns is asserted again,
-    /// unless it is leaving: that would come back only to go.
+    /// This node goes on under a new origin, because peers hold the old one for Gone.
     pub fn handle_reincarnated(&mut self, member: &Member, now: WallMs) {
-        let old = self.me;
-        let new = self.origins.intern(member.origin(), self.life.age());
-        self.origins.set_standing(new, Standing::Up);
-        self.origins.get_mut(new).member = true;
-        self.me = new;
-        let owners = if self.closed { Vec::new() } else { self.keyspace.ledger.owners(old) };
-        for owner in owners {
-            for (key, slot) in self.keyspace.ledger.places(old, owner) {
-                self.reassert(old, owner, &key, &slot, now);
-            }
-        }
-        self.change_standing(old, Standing::Gone, now);
-        self.doomed.push_back(old);
-        self.forsake_calls(self.origins.name(old), now);
+        let old = self.origin();
+        self.replica.reincarnate(member.origin(), now);
+        self.forsake_calls(old, now);
         for peer in self.peers.values_mut() {
             // What was confirmed, and how far it was pushed, speaks of the old stream.
             peer.applied = 0;
@@ -148,25 +134,6 @@ impl State {
         for peer in self.peers.values_mut().filter(|peer| peer.is_linked()) {
             peer.outbox.send_encoded(bytes.clone());
             self.output = true;
-        }
-    }
-
-    /// Drops rows of the Gone: one slice of them.
-    pub(super) fn drop_doomed(&mut self) {
-        let mut budget = self.portions.slice_rows;
-        while let Some(origin) = self.doomed.front().copied() {
-            let Some(owner) = self.keyspace.ledger.any_owner(origin) else {
-                self.doomed.pop_front();
-                self.origins.set_bare(origin);
-                continue;
-            };
-            while let Some((place, rows)) = self.keyspace.ledger.any_place(origin, owner) {
-                if budget == 0 {
-                    return;
-                }
-                budget = budget.saturating_sub(rows);
-                self.keyspace.drop_place(&place, origin, owner, &self.origins);
-            }
         }
     }
 }

@@ -1,12 +1,15 @@
 //! The core: everything one node knows, and the rules by which it changes.
 //!
-//! A plain value without IO, clock or task. Inputs are commands (`commands/`), frames and link events (`peer/`),
-//! membership, and time; outputs are frames ([`State::poll_stream`], [`State::poll_bulk`]) and
-//! [`State::poll_event`]. After any input a shell asks for outputs until there are none. Every write, local or remote,
-//! goes through `Keyspace::apply`, so that all nodes compute alike; only what an author writes over his own row does
-//! not have to (`commands/again.rs`).
+//! A plain value without IO, clock or task. Inputs are commands, frames and link events, membership, and time; outputs
+//! are frames ([`State::poll_stream`], [`State::poll_bulk`]) and [`State::poll_event`]. After any input a shell asks
+//! for outputs until there are none.
+//!
+//! - `replica/`: the data, and the commands on it. A [`Replica`] cannot reach any other part
+//! - `topics/`: topics, and messages to single nodes
+//! - `homed/`: commands whose answer is given once in the cluster
+//! - `peer/`: push, repair, snapshots, readiness
+//! - [`State`]: where they meet
 
-pub(crate) mod commands;
 mod event;
 pub(crate) mod homed;
 mod invariants;
@@ -14,57 +17,50 @@ mod members;
 pub(crate) mod notices;
 pub(crate) mod peer;
 mod progress;
+pub(crate) mod replica;
 #[cfg(test)]
 mod tests;
 mod time;
-mod write;
+mod topics;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
+use std::ops::Deref;
 
-use headcount_cluster::{HlcClock, Member, NodeId, Origin, WallMs};
+use bytes::Bytes;
+use headcount_cluster::{Member, NodeId, Origin, WallMs};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
 pub use self::event::StateEvent;
 use self::homed::Homed;
 use self::notices::Notices;
-use self::peer::early::Early;
 use self::peer::forgetting::Forgetting;
-use self::peer::gaps::Gaps;
 use self::peer::load::Loading;
 use self::peer::peers::Peers;
 use self::peer::pulls::Pulls;
 use self::peer::readiness::Readiness;
 use self::peer::receive::Arriving;
-use self::write::EarlyErasure;
+pub use self::replica::Replica;
+use self::replica::inspect::{Inspected, Most};
+use self::topics::early::Early;
+use self::topics::gaps::Gaps;
 use crate::busiest::Busiest;
-use crate::dot::{OriginIx, Owner};
-use crate::life::Life;
+use crate::dot::Owner;
 use crate::limits::Limits;
 use crate::op::Action;
-use crate::origin::Origins;
 use crate::portions::Portions;
 use crate::pubsub::direct::Direct;
 use crate::pubsub::interest::Interest;
 use crate::pubsub::topics::{Family, Topics};
 use crate::stats::Stats;
-use crate::store::authors::Standing;
-use crate::store::entry::Entry;
-use crate::store::keyspace::Keyspace;
 
 /// All that a node knows.
 #[derive(Debug)]
 pub struct State {
-    me: OriginIx,
-    /// This node's name; `None` for one that will never have peers.
-    node: Option<NodeId>,
-    limits: Limits,
+    /// The data, and the commands on it.
+    pub replica: Replica,
     portions: Portions,
-    clock: HlcClock,
-    life: Life,
     suspicions: u64,
-    origins: Origins,
-    keyspace: Keyspace,
     topics: Topics,
     interest: Interest,
     direct: Direct,
@@ -73,10 +69,6 @@ pub struct State {
     peers: Peers,
     /// Up to where some peer, which may be Gone since, has said to have this node's operations.
     heard_by_somebody: u64,
-    /// Own operations that erased what this node's vector does not cover yet.
-    early_erasures: Vec<EarlyErasure>,
-    /// Origins that are Gone and whose rows are still being dropped.
-    doomed: VecDeque<OriginIx>,
     forgetting: Forgetting,
     pulls: Pulls,
     arriving: Arriving,
@@ -88,14 +80,20 @@ pub struct State {
     events: VecDeque<StateEvent>,
     /// Whether something may be waiting to be sent.
     output: bool,
-    closed: bool,
     rng: SmallRng,
     stats: Stats,
     notices: Notices,
-    /// Of this node's own writes and messages, so that those of several nodes add up.
-    busiest_keys: Busiest,
+    /// Of this node's own messages, so that those of several nodes add up.
     busiest_topics: Busiest,
-    last_session: u32,
+}
+
+/// Every part reads the replica. A part that changes it says so: `self.replica`.
+impl Deref for State {
+    type Target = Replica;
+
+    fn deref(&self) -> &Replica {
+        &self.replica
+    }
 }
 
 impl State {
@@ -111,21 +109,10 @@ impl State {
     }
 
     fn with_origin(origin: Origin, node: Option<NodeId>, limits: Limits, now: WallMs, seed: u64) -> Self {
-        let mut origins = Origins::default();
-        let life = Life::new(now, limits.gossip_interval);
-        let me = origins.intern(origin, life.age());
-        origins.set_standing(me, Standing::Up);
-        origins.get_mut(me).member = true;
         Self {
-            me,
-            node,
-            clock: HlcClock::new(limits.max_clock_skew.as_millis() as u64),
-            life,
+            replica: Replica::new(origin, node, limits, now, seed),
             suspicions: 0,
-            limits,
             portions: Portions::default(),
-            origins,
-            keyspace: Keyspace::new(seed),
             topics: Topics::new(seed),
             interest: Interest::new(seed),
             direct: Direct::default(),
@@ -133,8 +120,6 @@ impl State {
             homed: Homed::default(),
             peers: Peers::default(),
             heard_by_somebody: 0,
-            early_erasures: Vec::new(),
-            doomed: VecDeque::new(),
             forgetting: Forgetting::default(),
             arriving: Arriving::default(),
             early: Early::default(),
@@ -144,64 +129,16 @@ impl State {
             gaps: Gaps::default(),
             events: VecDeque::new(),
             output: false,
-            closed: false,
             rng: SmallRng::seed_from_u64(seed),
             stats: Stats::default(),
             notices: Notices::default(),
-            busiest_keys: Busiest::default(),
             busiest_topics: Busiest::default(),
-            last_session: 0,
         }
-    }
-
-    /// This node's origin.
-    pub fn origin(&self) -> Origin {
-        self.origins.name(self.me)
-    }
-
-    /// This node's name, for the log; empty for one that will never have peers.
-    pub(crate) fn name(&self) -> &str {
-        self.node.as_ref().map_or("", NodeId::whole)
-    }
-
-    /// The caps in force.
-    pub fn limits(&self) -> &Limits {
-        &self.limits
-    }
-
-    /// A number that is equal on two nodes exactly when they hold the same rows. Walks all rows.
-    pub fn digest(&self) -> u64 {
-        self.keyspace.digest(&self.origins)
-    }
-
-    /// How often rows here may have changed: while it stands still, so does [`digest`](Self::digest).
-    pub fn changes(&self) -> u64 {
-        self.keyspace.changes
     }
 
     /// How often members have gone Down here: while it stands still, every node that was Up has stayed so or is Gone.
     pub fn suspicions(&self) -> u64 {
         self.suspicions
-    }
-
-    /// The version vector: per origin the last operation that was applied here.
-    pub fn vector(&self) -> crdts::VClock<Origin> {
-        self.origins.vector()
-    }
-
-    /// What is remembered of origins that have left the vector: per origin the last operation that was applied here
-    /// before.
-    pub fn forgotten(&self) -> crdts::VClock<Origin> {
-        let mut forgotten = crdts::VClock::new();
-        forgotten.dots.extend(self.origins.forgotten.iter());
-        forgotten
-    }
-
-    /// The origins of all rows that are held here, hidden ones included. It goes through all rows.
-    pub fn authors(&self) -> BTreeSet<Origin> {
-        let tags = self.keyspace.keys.values().flat_map(Entry::tags);
-        let authors: BTreeSet<OriginIx> = tags.map(|tag| tag.origin).collect();
-        authors.into_iter().map(|ix| self.origins.name(ix)).collect()
     }
 
     /// The next thing that the shell should know.
@@ -211,23 +148,31 @@ impl State {
 
     /// Whether there may be something to send; asking clears it.
     pub fn take_output(&mut self) -> bool {
+        self.tell_peers_of_writes();
         std::mem::take(&mut self.output)
+    }
+
+    fn tell_peers_of_writes(&mut self) {
+        if std::mem::take(&mut self.replica.has_logged) {
+            self.peers.touch_all();
+            self.output = true;
+        }
+    }
+
+    /// What readers see of a key. `None` when there is no such key.
+    pub fn inspect(&self, key: &[u8], most: Most, now: WallMs) -> Option<Inspected> {
+        self.look_at(key, self.home_of(key), most, now)
+    }
+
+    /// The names that came up most lately, with about how often in a second: keys that this node wrote, and topics that
+    /// it published to.
+    pub fn busiest(&self, most: usize) -> [Vec<(Bytes, f64)>; 2] {
+        [&self.busiest_keys, &self.busiest_topics].map(|busiest| busiest.first(most, self.limits.gossip_interval))
     }
 
     /// Whether a snapshot is being loaded. Readers see rows of it before the vector covers them.
     pub fn is_loading(&self) -> bool {
         self.loading.is_under_way()
-    }
-
-    /// Whether any key has a deadline, so that reading needs to know the time.
-    pub fn needs_time(&self) -> bool {
-        !self.keyspace.deadlines.is_empty()
-    }
-
-    /// A session's number, never used before by this node.
-    pub(crate) fn open_session(&mut self) -> Owner {
-        self.last_session += 1;
-        Owner::session(self.last_session - 1)
     }
 
     /// A handle family's number.
@@ -241,7 +186,7 @@ impl State {
             return;
         }
         if self.keyspace.ledger.owns_any(self.me, session) {
-            self.commit(now, Action::EndSession { session });
+            self.replica.commit(now, Action::EndSession { session });
         }
         for (kind, name) in self.topics.remove_session(session) {
             self.interest_changed(kind, &name);
@@ -250,10 +195,10 @@ impl State {
 
     /// Ends the node: all commands fail from now on and subscriptions end. Rows stay as they are.
     pub fn close(&mut self) {
-        self.closed = true;
+        self.replica.closed = true;
         self.topics.close();
         self.close_homed();
-        self.keyspace.watches.close();
+        self.replica.keyspace.watches.close();
     }
 
     /// What the caller should drop once nobody waits for it.
@@ -264,9 +209,9 @@ impl State {
     /// Works on what must not hold others up, one slice at a time. Returns whether there is more to do.
     pub fn work(&mut self, now: WallMs) -> bool {
         self.work_on_rest(now);
-        self.drop_doomed();
+        self.replica.drop_doomed(self.portions.slice_rows);
         self.merge_slice(now);
-        self.tell_watchers(None, now);
+        self.replica.tell_watchers(None, now);
         self.handle_time(now);
         self.settle(now);
         let due = self.keyspace.deadlines.is_due(now) || self.homed_has_work(now);
@@ -297,6 +242,8 @@ impl State {
             oplog_bytes: self.origins.iter().map(|(_, state)| state.log.bytes()).sum(),
             queued_bytes: self.peers.values().map(|peer| peer.outbox.message_bytes()).max().unwrap_or(0),
             unconfirmed_ops: self.unconfirmed(),
+            local_ops: self.local_ops,
+            changes_missed: self.changes_missed,
             ..self.stats.clone()
         }
     }

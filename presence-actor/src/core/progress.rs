@@ -6,11 +6,6 @@ use crate::answers::Dot;
 use crate::error::Result;
 
 impl State {
-    /// The number of this node's last operation.
-    pub fn written(&self) -> u64 {
-        self.origins.get(self.me).applied
-    }
-
     /// How many peers an [`Ack`] asks for now.
     pub(crate) fn peers_needed(&self, ack: Ack) -> Result<usize> {
         ack.peers_needed(|| self.peers.values().filter(|peer| peer.up).count(), self.peers.len())
@@ -31,7 +26,7 @@ impl State {
         let is_anybody_in_reach = self.peers_in_reach().next().is_some();
         let counted = self.peers.values().filter(|peer| self.is_in_reach(peer) || !is_anybody_in_reach);
         let confirmed = counted.map(|peer| peer.applied).min();
-        confirmed.map_or(0, |seq| self.origins.get(self.me).applied.saturating_sub(seq))
+        confirmed.map_or(0, |seq| self.written().saturating_sub(seq))
     }
 
     /// This node's operations that no peer has ever confirmed.

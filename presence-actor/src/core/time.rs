@@ -12,8 +12,8 @@ use crate::store::entry::Entry;
 impl State {
     /// Does all that is due once in a gossip round.
     pub fn handle_gossip(&mut self, now: WallMs) {
-        self.life.handle_round(now);
-        self.busiest_keys.end_round();
+        self.replica.life.handle_round(now);
+        self.replica.busiest_keys.end_round();
         self.busiest_topics.end_round();
         self.tell_gap();
         self.count_loneliness();
@@ -30,23 +30,23 @@ impl State {
 
     /// Removes keys whose deadline has passed, where that is this node's task: one slice of them.
     pub fn handle_time(&mut self, now: WallMs) {
-        self.tell_expired(now);
+        self.replica.tell_expired(now);
         for _ in 0..self.portions.slice_rows {
-            let Some(key) = self.keyspace.deadlines.pop_due(now) else { break };
+            let Some(key) = self.replica.keyspace.deadlines.pop_due(now) else { break };
             self.remove_or_wait(key, now);
         }
     }
 
     /// Removes deadlines whose data is gone, where this node is the key's home.
     pub(crate) fn remove_orphans(&mut self, now: WallMs) {
-        for key in std::mem::take(&mut self.keyspace.orphans) {
+        for key in std::mem::take(&mut self.replica.keyspace.orphans) {
             if !self.keyspace.keys.get(&key).is_some_and(Entry::is_orphan) {
                 continue;
             }
             if self.is_home(&key) {
-                self.remove_orphan(&key, now);
+                self.replica.remove_orphan(&key, now);
             } else {
-                self.keyspace.orphans.insert(key);
+                self.replica.keyspace.orphans.insert(key);
             }
         }
     }
@@ -56,11 +56,11 @@ impl State {
         let Some(entry) = self.keyspace.keys.get(&key) else { return };
         let Some(deadline) = entry.deadline(&self.origins) else { return };
         if deadline.at > now {
-            self.keyspace.deadlines.set(&key, Some(deadline.at));
+            self.replica.keyspace.deadlines.set(&key, Some(deadline.at));
         } else if self.removes(&key, deadline.set_by) {
-            self.remove_observed(&key, now);
+            self.replica.remove_observed(&key, now);
         } else {
-            self.keyspace.deadlines.wait_for_removal(key);
+            self.replica.keyspace.deadlines.wait_for_removal(key);
         }
     }
 
@@ -75,7 +75,7 @@ impl State {
 
     /// A moment for the clock from a peer's stamp.
     pub(crate) fn observe_stamp(&mut self, stamp: Hlc, from: Origin, now: WallMs) {
-        if let Err(ahead) = self.clock.observe(stamp, now) {
+        if let Err(ahead) = self.replica.clock.observe(stamp, now) {
             self.stats.clocks_ahead += 1;
             if self.notices.is_clock_to_be_told(from, now) {
                 self.events.push_back(StateEvent::ClockAhead { peer: from, ahead_ms: ahead.ahead_ms });

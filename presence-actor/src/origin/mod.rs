@@ -90,6 +90,14 @@ impl Origins {
         ix
     }
 
+    /// The index of an origin under which this node writes from now on.
+    pub(crate) fn intern_own(&mut self, origin: Origin, now: Age) -> OriginIx {
+        let ix = self.intern(origin, now);
+        self.set_standing(ix, Standing::Up);
+        self.get_mut(ix).member = true;
+        ix
+    }
+
     /// All that an origin owned is dropped; it is Gone, so there will be no more.
     pub(crate) fn set_bare(&mut self, ix: OriginIx) {
         self.authors.set_bare(ix);

@@ -23,7 +23,7 @@ pub struct Tracked {
 impl Tracked {
     pub(super) async fn start(presence: ClusterPresence, row_key: Bytes, key: &[u8], meta: &[u8]) -> Result<Self> {
         let written =
-            presence.begin(|state, owner, now| state.track(lasting_no_longer(owner), &row_key, key, meta, now))?;
+            presence.begin(|data, owner, now| data.track(lasting_no_longer(owner), &row_key, key, meta, now))?;
         let (reference, field) = written.value.clone();
         // From here on the guard removes the row, also when the confirmation fails or the caller drops this future.
         let tracked = Self { presence: presence.clone(), row_key, field, reference };
@@ -43,8 +43,8 @@ impl Tracked {
     /// [`Error::TooLarge`](crate::Error::TooLarge), [`Error::Closed`](crate::Error::Closed), and with an
     /// acknowledging handle [`Error::NotConfirmed`](crate::Error::NotConfirmed), which keeps the new meta.
     pub async fn update(&self, meta: impl Arg) -> Result<()> {
-        let written = self.presence.begin(|state, owner, now| {
-            state.hset(lasting_no_longer(owner), &self.row_key, &[&self.field, &meta.arg_bytes()], now)
+        let written = self.presence.begin(|data, owner, now| {
+            data.hset(lasting_no_longer(owner), &self.row_key, &[&self.field, &meta.arg_bytes()], now)
         });
         self.presence.confirm(written).await.map(drop)
     }
@@ -58,7 +58,7 @@ fn lasting_no_longer(handle: Owner) -> Owner {
 impl Drop for Tracked {
     fn drop(&mut self) {
         // A node that has left has told its peers to drop what it owned.
-        let _ = self.presence.write(|state, _, now| state.hdel(&self.row_key, &[&self.field], now));
+        let _ = self.presence.write(|state, _, now| state.replica.hdel(&self.row_key, &[&self.field], now));
     }
 }
 

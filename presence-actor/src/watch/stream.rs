@@ -59,7 +59,7 @@ impl Watch {
     /// [`Error::Closed`].
     pub fn current(&mut self) -> Result<Vec<Change>> {
         let shared = self.shared.upgrade().ok_or(Error::Closed)?;
-        shared.write(|state, now| state.watched_now(&self.selector, &self.mailbox, now))
+        shared.write(|state, now| state.replica.watched_now(&self.selector, &self.mailbox, now))
     }
 
     /// Waits until a deadline passes that only this watch looks after. Ready when one has passed.
@@ -97,7 +97,7 @@ impl Stream for Watch {
 impl Drop for Watch {
     fn drop(&mut self) {
         if let Some(shared) = self.shared.upgrade() {
-            shared.write(|state, _| state.unwatch(&self.selector, self.id));
+            shared.write(|state, _| state.replica.unwatch(&self.selector, self.id));
         }
     }
 }

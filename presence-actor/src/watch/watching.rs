@@ -50,6 +50,6 @@ impl<T: HasHandle> Watching for T {}
 
 fn start(presence: &impl HasHandle, selector: Selector) -> Result<Watch> {
     let shared = presence.handle().shared();
-    let (id, mailbox) = shared.write(|state, now| state.watch(&selector, now))?;
+    let (id, mailbox) = shared.write(|state, now| state.replica.watch(&selector, now))?;
     Ok(Watch::new(selector, id, mailbox, Arc::downgrade(shared)))
 }

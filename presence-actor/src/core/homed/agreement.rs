@@ -20,6 +20,7 @@ use headcount_cluster::{Hlc, NodeId, Origin, WallMs, ring};
 
 use super::stamps::Stamps;
 use crate::core::peer::Peer;
+use crate::core::replica::ForCall;
 use crate::core::{State, StateEvent};
 use crate::home_requires::HomeRequires;
 use crate::limits::SPENT_HOLD;
@@ -194,8 +195,8 @@ impl State {
             return;
         }
         let known: BTreeSet<&NodeId> =
-            self.node.iter().chain(self.peers.values().map(|peer| &peer.member.node)).collect();
-        let age = self.life.age();
+            self.replica.node.iter().chain(self.peers.values().map(|peer| &peer.member.node)).collect();
+        let age = self.replica.life.age();
         for node in absent {
             if !known.contains(&node) {
                 self.homed.missing.entry(node).or_insert(age);
@@ -323,18 +324,13 @@ impl State {
         Hlc::from_wall(by_clock).max(Hlc(used.0.saturating_add(MORE_STAMPS)))
     }
 
-    /// The stamp of something that this node writes as a home: later than all of earlier views, and not later than
+    /// A call with the stamps under which this node answers it: later than all of earlier views, and not later than
     /// others have consented to.
-    pub(crate) fn stamp_as_home(&mut self, now: WallMs) -> Hlc {
-        let moment = self.moment(now);
-        let agreement = &self.homed.agreement;
+    pub(super) fn with_stamps(&self, (caller, number): (Origin, u64), now: WallMs) -> ForCall {
+        let (moment, agreement) = (self.moment(now), &self.homed.agreement);
         let consents = agreement.consents.values().filter(|to| to.asked.is_within(LEASE, moment));
-        let (used, until) = (agreement.stamps.used_before(agreement.view), consents.map(|to| to.until).min());
-        let stamp = self.clock.tick(now).max(Hlc(used.0.saturating_add(1)));
-        let stamp = until.map_or(stamp, |until| stamp.min(until));
-        // As with a peer's: one that is too far ahead is not followed.
-        let _ = self.clock.observe(stamp, now);
-        stamp
+        let earliest = Hlc(agreement.stamps.used_before(agreement.view).0.saturating_add(1));
+        ForCall { caller, number, earliest, latest: consents.map(|to| to.until).min().unwrap_or(Hlc(u64::MAX)) }
     }
 
     /// Keeps consents fresh as long as commands come.
@@ -415,7 +411,7 @@ impl State {
             return;
         }
         let agreement = &mut self.homed.agreement;
-        let was_needed = agreement.needed_in.is_some_and(|needed| self.life.round() < needed + IDLE_ROUNDS);
+        let was_needed = agreement.needed_in.is_some_and(|needed| self.replica.life.round() < needed + IDLE_ROUNDS);
         *agreement = Agreement {
             view,
             lapses: agreement.lapses + 1,

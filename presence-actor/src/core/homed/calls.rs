@@ -10,14 +10,13 @@ use futures::channel::oneshot;
 use headcount_cluster::{Origin, WallMs};
 
 use super::returning::Back;
-use crate::answers::{Answer, Answered, Dot, HomedCommand, Record, Refusal, Taken};
+use crate::answers::{Answer, Answered, Dot, HomedCommand, Record, Refusal};
 use crate::core::State;
-use crate::core::commands::check_life;
 use crate::core::peer::Peer;
-use crate::dot::OriginIx;
+use crate::core::replica::HomedWrite;
 use crate::error::{Error, Result, TryAgain};
 use crate::home_requires::HomeRequires;
-use crate::op::{Action, Op};
+use crate::op::Action;
 use crate::wire::Frame;
 
 /// What a home made of a command: the answer, and the operation that wrote it, if there was one.
@@ -384,38 +383,30 @@ impl State {
     }
 
     /// An operation was applied: it may answer a call, of this node or of one of which to take note.
-    pub(crate) fn note_homed(&mut self, author: OriginIx, seq: u64, op: &Op<'_>) {
-        let dot = Dot { origin: self.origins.name(author), seq };
-        let back = if let Action::Take { element, .. } = op.action {
-            self.note_taken(element, dot, op.answers.as_deref().map(|answered| (answered.caller, answered.number)))
-        } else {
-            Back::Nowhere
-        };
-        if let Action::Settled { through } = op.action
-            && author != self.me
-        {
-            self.note_settled(dot.origin, through);
-        }
-        let Some(Answered { caller, number, answer }) = op.answers.as_deref() else { return };
-        if !self.is_own(*caller) {
-            let taken = if let Action::Take { key, element, .. } = &op.action {
-                Some(Taken { key: key.0.into(), element: *element })
-            } else {
-                None
-            };
-            self.keep_record(*caller, *number, Record { dot, answer: answer.clone(), taken });
-            return;
+    pub(crate) fn note_homed_write(&mut self) {
+        let Some(HomedWrite { dot, taken, answered }) = self.replica.homed_write.take() else { return };
+        let call = answered.as_ref().map(|answered| (answered.caller, answered.number));
+        let back = taken.as_ref().map_or(Back::Nowhere, |taken| self.note_taken(taken.element, dot, call));
+        let Some(Answered { caller, number, answer }) = answered else { return };
+        let record = Record { dot, answer, taken };
+        if !self.is_own(caller) {
+            return self.keep_record(caller, number, record);
         }
         self.unsettle();
-        self.homed.calls.awaited.remove(&(*number, dot.origin));
         // A snapshot that is being loaded may have told of it.
-        self.homed.answered.remove(*caller, *number, dot);
+        self.homed.answered.remove(caller, number, dot);
+        self.take_answer(number, record, back);
+    }
+
+    /// An operation has answered a call of this node.
+    fn take_answer(&mut self, number: u64, Record { dot, answer, taken }: Record, back: Back) {
+        self.homed.calls.awaited.remove(&(number, dot.origin));
         self.homed.calls.answered_elsewhere = true;
-        if self.homed.calls.open.contains_key(number) {
-            self.carried(*number, Carried { answer: answer.clone(), dot: Some(dot) }, back);
-        } else if let (Action::Take { key, .. }, Answer::Value(value)) = (&op.action, answer) {
+        if self.is_waiting(number) {
+            self.carried(number, Carried { answer, dot: Some(dot) }, back);
+        } else if let (Some(taken), Answer::Value(value)) = (taken, answer) {
             // Another home had answered it too: it was thought lost.
-            self.put_back(*number, key.0.into(), value.clone(), back, Some(dot));
+            self.put_back(number, taken.key, value, back, Some(dot));
         }
     }
 
@@ -423,19 +414,12 @@ impl State {
     pub(crate) fn note_answers_of_snapshot(&mut self) {
         let own = self.own_origins().into_iter();
         let records = own.flat_map(|caller| self.homed.answered.take(caller).into_iter().map(move |it| (caller, it)));
-        for (caller, (number, Record { dot, answer, taken })) in records.collect::<Vec<_>>() {
+        for (caller, (number, record)) in records.collect::<Vec<_>>() {
+            let (dot, call) = (record.dot, Some((caller, number)));
             // What is beyond the snapshot's vector comes as an operation.
-            if self.origins.applied(dot.origin) < dot.seq {
-                continue;
-            }
-            self.homed.calls.answered_elsewhere = true;
-            self.homed.calls.awaited.remove(&(number, dot.origin));
-            let back = taken.as_ref().map(|taken| self.note_taken(taken.element, dot, Some((caller, number))));
-            let back = back.unwrap_or(Back::Nowhere);
-            if self.homed.calls.open.contains_key(&number) {
-                self.carried(number, Carried { answer, dot: Some(dot) }, back);
-            } else if let (Some(taken), Answer::Value(value)) = (taken, answer) {
-                self.put_back(number, taken.key, value, back, Some(dot));
+            if self.origins.applied(dot.origin) >= dot.seq {
+                let back = record.taken.as_ref().map(|taken| self.note_taken(taken.element, dot, call));
+                self.take_answer(number, record, back.unwrap_or(Back::Nowhere));
             }
         }
         self.unsettle();
@@ -490,7 +474,7 @@ impl State {
 
     /// A caller may have applied more than it was known to have.
     pub(crate) fn let_answers_go(&mut self, caller: Origin) {
-        let (origins, peer) = (&self.origins, self.peers.get(&caller));
+        let (origins, peer) = (&self.replica.origins, self.peers.get(&caller));
         let has_applied = |dot: Dot| {
             // What is forgotten everybody has.
             dot.origin == caller || origins.find(dot.origin).is_none() || peer.is_some_and(|peer| peer.has(dot))
@@ -507,7 +491,7 @@ impl State {
             } else if self.origins.is_gone(caller) {
                 self.drop_answers(caller);
             } else {
-                self.origins.intern(caller, self.life.age());
+                self.replica.intern(caller);
             }
         }
     }
@@ -617,7 +601,7 @@ impl State {
             calls.told = calls.settled;
             calls.answered_elsewhere = !calls.open.is_empty();
             let through = calls.settled;
-            self.commit(now, Action::Settled { through });
+            self.replica.commit(now, Action::Settled { through });
         }
     }
 
@@ -636,20 +620,5 @@ impl State {
         self.forget_wait_home(old);
         self.register_waits();
         self.unsettle();
-    }
-
-    fn check_homed(&self, command: &HomedCommand, now: WallMs) -> Result<()> {
-        self.check_key(command.key())?;
-        check_life(command, now)?;
-        match command {
-            HomedCommand::Pop { .. } => Ok(()),
-            HomedCommand::SetNx { value, .. } | HomedCommand::Getset { value, .. } => self.limits.check_value(value),
-            HomedCommand::CompareAndSet { new, .. } => {
-                new.as_deref().map_or(Ok(()), |new| self.limits.check_value(new))
-            }
-            HomedCommand::Count { field, .. } => {
-                field.as_deref().map_or(Ok(()), |field| self.limits.check_counted_field(field))
-            }
-        }
     }
 }

@@ -5,7 +5,7 @@ use headcount_cluster::{Origin, WallMs};
 use super::Carried;
 use super::parking::Parked;
 use super::returning::Back;
-use crate::answers::{Answer, Answered, Dot, HomedCommand, Refusal};
+use crate::answers::{Answer, Dot, HomedCommand, Refusal};
 use crate::core::State;
 use crate::error::{Result, TryAgain};
 use crate::wire::Frame;
@@ -198,21 +198,9 @@ impl State {
         now: WallMs,
     ) -> Result<Carried> {
         let before = self.written();
-        let answers = |answer: &Answer| {
-            let answer = answer.clone();
-            caller.map(|(caller, number)| Box::new(Answered { caller, number, answer }))
-        };
-        let answer = match command {
-            HomedCommand::Pop { end, key, .. } => self.pop(*end, key, answers, now)?,
-            HomedCommand::SetNx { key, value, seconds } => self.set_nx(key, value, *seconds, answers, now)?,
-            HomedCommand::Getset { key, value } => self.getset(key, value, answers, now)?,
-            HomedCommand::CompareAndSet { key, expected, new, seconds } => {
-                self.compare_and_set(key, expected.as_deref(), new.as_deref(), *seconds, answers, now)?
-            }
-            HomedCommand::Count { key, field, by, seconds } => {
-                self.count_answering(key, field.as_deref(), *by, *seconds, answers, now)?
-            }
-        };
+        let call = caller.map(|caller| self.with_stamps(caller, now));
+        let answer = self.replica.exchange(command, call, now)?;
+        self.note_homed_write();
         let seq = self.written();
         let dot = (seq > before).then(|| Dot { origin: self.origin(), seq });
         Ok(Carried { answer, dot })

@@ -77,7 +77,7 @@ impl State {
         self.homed.view_touched = true;
         // The home removes an expired key where the node that set the deadline is Gone. The home may be another now,
         // and this node only since it is ready.
-        self.keyspace.deadlines.recheck_overdue();
+        self.replica.keyspace.deadlines.recheck_overdue();
         self.unsettle();
     }
 
@@ -101,7 +101,7 @@ impl State {
         if std::mem::take(&mut self.homed.view_touched) {
             self.notice_view_change(now);
         }
-        for key in std::mem::take(&mut self.keyspace.arrived) {
+        for key in std::mem::take(&mut self.replica.keyspace.arrived) {
             self.offer(&key, now);
         }
         self.put_back_returned(now);
@@ -142,7 +142,7 @@ impl State {
 
     /// A member is Up or Down: those who are there are served, others keep their place.
     pub(crate) fn homed_member_changed(&mut self) {
-        self.keyspace.arrived.extend(self.keyspace.awaited.iter().cloned());
+        self.replica.keyspace.arrived.extend(self.replica.keyspace.awaited.iter().cloned());
         self.refuse_calls_without_majority();
         self.view_changed();
     }

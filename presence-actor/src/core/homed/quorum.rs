@@ -117,7 +117,7 @@ impl State {
         let mine = self.voters_number();
         if let Some(peer) = self.peers.get_mut(from) {
             let is_news = peer.elector.voters != Some(voters);
-            if is_news && voters != mine && self.limits.home_requires == HomeRequires::Majority {
+            if is_news && voters != mine && self.replica.limits.home_requires == HomeRequires::Majority {
                 self.events.push_back(StateEvent::OtherVoters { peer: peer.member.node.clone() });
             }
             let vote = if counts { Vote::Counts } else { Vote::DoesNotCount };

@@ -164,7 +164,7 @@ impl State {
         self.leave_to_others(theirs.iter().filter_map(|(returned, _)| returned.doubt.as_ref()));
         for (Returned { key, position, value, .. }, _) in mine {
             let values = Several([Raw(&value)].into_iter().collect());
-            self.commit(now, Action::Push { key: Raw(&key), position, values, owner: Owner::SHARED });
+            self.replica.commit(now, Action::Push { key: Raw(&key), position, values, owner: Owner::SHARED });
         }
     }
 
@@ -284,7 +284,7 @@ impl State {
                 continue;
             }
             if self.homed.returning.note(element, take) && !self.origins.is_gone(caller) {
-                self.origins.intern(caller, self.life.age()); // a node that is never met is given up some day
+                self.replica.intern(caller); // a node that is never met is given up some day
             }
         }
         let doubts = self.homed.returning.doubts_mut();

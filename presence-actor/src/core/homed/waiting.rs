@@ -303,7 +303,7 @@ impl State {
         if !self.homed.waiters.has_room_for(caller) {
             return;
         }
-        self.keyspace.awaited.extend(keys.iter().cloned());
+        self.replica.keyspace.awaited.extend(keys.iter().cloned());
         self.homed.waiters.add(caller, number, keys, since);
         for key in keys {
             if self.list(key, now).is_err() {
@@ -322,7 +322,7 @@ impl State {
     pub(crate) fn remove_waiter(&mut self, caller: Origin, number: u64, now: WallMs) {
         for key in self.homed.waiters.remove(caller, number) {
             if !self.homed.waiters.is_awaited(&key) {
-                self.keyspace.awaited.remove(&key);
+                self.replica.keyspace.awaited.remove(&key);
             }
             self.offer(&key, now);
         }

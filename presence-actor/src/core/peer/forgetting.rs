@@ -97,7 +97,7 @@ impl State {
             return;
         }
         let peers = &self.peers;
-        self.origins.forgotten.shrink(|origin| peers.values().any(|peer| peer.vector.contains_key(&origin)));
+        self.replica.origins.forgotten.shrink(|origin| peers.values().any(|peer| peer.vector.contains_key(&origin)));
         if self.is_held() {
             return;
         }
@@ -116,7 +116,7 @@ impl State {
             return;
         }
         for ix in self.origins.indices() {
-            self.origins.get_mut(ix).log.seal();
+            self.replica.origins.get_mut(ix).log.seal();
         }
         self.forgetting.batch = Some(Batch { origins, vector: self.origins.vector() });
     }
@@ -137,8 +137,8 @@ impl State {
         }
         self.pulls.forget_origin(origin);
         self.early.forget(origin);
-        self.keyspace.spent.forget_origin(origin);
-        self.origins.forget(ix);
+        self.replica.keyspace.spent.forget_origin(origin);
+        self.replica.origins.forget(ix);
     }
 
     /// Whether an origin is Gone and nothing of it is held.

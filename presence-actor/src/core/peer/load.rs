@@ -1,4 +1,4 @@
-//! Loading a snapshot: first this node receives all of it, then merges it in slices ([`merge`](super::merge)), and at
+//! Loading a snapshot: first this node receives all of it, then merges it in slices ([`merge`](crate::core::replica::merge)), and at
 //! last joins the vectors.
 //!
 //! Until the last chunk has come nothing is touched, so a server that dies half-way costs nothing.
@@ -6,14 +6,15 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use headcount_cluster::codec::CodecError;
 use headcount_cluster::{GoneReason, Origin, WallMs};
 
-use super::merge::Merge;
 use crate::core::State;
+use crate::core::replica::merge::Merge;
 use crate::dot::OriginIx;
 use crate::limits::PATIENCE_ROUNDS;
 use crate::op::Op;
-use crate::wire::{Frame, Known};
+use crate::wire::{self, Frame, Known, Part};
 
 /// The snapshot that this node loads: one at a time.
 #[derive(Debug, Default)]
@@ -126,14 +127,14 @@ impl State {
         let Some(load) = self.loading.receiving(from, id) else { return };
         // An empty chunk costs something too.
         load.bytes += parts.len() + size_of::<Bytes>();
-        load.heard_in = self.life.round();
+        load.heard_in = self.replica.life.round();
         load.chunks.push_back(parts);
-        if load.bytes > self.limits.snapshot_bytes {
+        if load.bytes > self.replica.limits.snapshot_bytes {
             self.loading.end();
             return;
         }
         if let Some(covered) = last {
-            load.merge = Some(Merge::new(covered, self.keyspace.seed));
+            load.merge = Some(Merge::new(covered, self.replica.keyspace.seed));
             self.refuse_snapshots();
         }
     }
@@ -154,8 +155,8 @@ impl State {
                     return;
                 }
             }
-            self.repeat_erasures();
-        } else if self.sweep_slice(merge) {
+            self.replica.repeat_erasures();
+        } else if self.replica.sweep_slice(merge, self.portions.slice_rows) {
             self.join_vectors(merge.covered(), now);
             self.loading.litter = Some(load);
             return;
@@ -163,25 +164,46 @@ impl State {
         self.loading.load = Some(load);
     }
 
+    /// Merges a slice of a chunk; returns how many of its bytes that were.
+    fn merge_parts(&mut self, merge: &mut Merge, chunk: &Bytes) -> Result<usize, CodecError> {
+        let mut rest = &chunk[..];
+        for _ in 0..self.portions.slice_rows {
+            if rest.is_empty() {
+                break;
+            }
+            match wire::decode_part(&mut rest)? {
+                Part::Key(key) => merge.key = key.0.into(),
+                Part::String(tag, content) => self.replica.merge_row(merge, None, tag, content),
+                Part::Field(field, tag, content) => self.replica.merge_row(merge, Some(field.0), tag, content),
+                Part::Member(member, tag) => self.replica.merge_member(merge, member.0, tag),
+                Part::Expiry(tag, deadline) => self.replica.merge_expiry(merge, tag, deadline),
+                Part::Settled(caller, through) => self.note_settled(caller, through),
+                Part::Answered(caller, number, record) => self.note_record(caller, number, record),
+                Part::Element(name, owner, value) => self.replica.merge_element(merge, name, owner, value.0),
+            }
+        }
+        Ok(chunk.len() - rest.len())
+    }
+
     /// All that the snapshot covers is known here now.
     fn join_vectors(&mut self, covered: &Known, now: WallMs) {
         for (origin, seq) in covered.vector.iter().chain(&covered.retired) {
             if *seq > self.origins.applied(*origin) {
-                let ix = self.origins.intern(*origin, self.life.age());
+                let ix = self.replica.intern(*origin);
                 self.join(ix, *seq);
             }
         }
         for (origin, seq) in &covered.forgotten {
             match self.origins.find(*origin) {
                 Some(ix) => self.join(ix, *seq),
-                None => self.origins.forgotten.remember(*origin, *seq),
+                None => self.replica.origins.forgotten.remember(*origin, *seq),
             }
         }
         let gone: Vec<Origin> = covered.forgotten.iter().map(|(origin, _)| *origin).collect();
         self.handle_gone(&gone, GoneReason::Reported, now);
-        self.repeat_erasures();
+        self.replica.repeat_erasures();
         self.note_answers_of_snapshot();
-        self.keyspace.spent.restart_barrier();
+        self.replica.keyspace.spent.restart_barrier();
         self.stats.snapshots_loaded += 1;
         self.pulls.answer_all();
         self.arriving.drain();
@@ -195,7 +217,7 @@ impl State {
     /// An origin is known up to `seq` by a snapshot.
     fn join(&mut self, ix: OriginIx, seq: u64) {
         if seq > self.origins.get(ix).applied && ix != self.me {
-            let state = self.origins.advance(ix, seq);
+            let state = self.replica.origins.advance(ix, seq);
             state.log.clear();
             state.inbox.drop_through(seq);
         }
@@ -205,7 +227,7 @@ impl State {
     pub(crate) fn note_behind_sweep(&mut self, author: OriginIx, seq: u64, op: &Op<'_>) {
         let Some(load) = self.loading.load.as_mut().filter(|load| load.chunks.is_empty()) else { return };
         if let Some(merge) = &mut load.merge {
-            merge.note_behind(op, (author, seq), self.origins.name(author), self.portions.swept_again_bytes);
+            merge.note_behind(op, (author, seq), self.replica.origins.name(author), self.portions.swept_again_bytes);
         }
     }
 }

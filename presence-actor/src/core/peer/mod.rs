@@ -5,18 +5,14 @@
 //! a slow peer costs no memory and loses no operation. Messages are queued, bounded, and remember after which of
 //! this node's operations they were published, so that a subscriber who reads finds what was written before.
 
-pub(crate) mod early;
 pub(crate) mod forgetting;
-pub(crate) mod gaps;
 pub(crate) mod load;
-mod merge;
 pub(crate) mod peers;
 pub(crate) mod pulls;
 pub(crate) mod readiness;
 pub(crate) mod receive;
 pub(crate) mod repair;
 pub(crate) mod snapshot;
-mod sweep;
 mod transmit;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -188,8 +184,7 @@ impl State {
         if self.origins.is_gone(member.origin()) {
             return;
         }
-        self.origins.intern(member.origin(), self.life.age());
-        self.keyspace.keep_spent = true;
+        self.replica.meet(member);
         let is_replaced = self.peers.get(&member.origin()).is_some_and(Peer::is_linked);
         self.reset_link(member.origin());
         let known = self.known_to(member.origin());
@@ -244,6 +239,7 @@ impl State {
     /// Forgets a peer that is Gone.
     pub(crate) fn forget_peer(&mut self, peer: Origin) {
         self.peers.remove(peer);
+        self.replica.others.remove(&peer);
         self.readiness.heard(peer, false);
         self.direct.lose(peer);
         self.direct.forget(peer);
@@ -268,7 +264,8 @@ impl State {
     /// [`poll_stream`](Self::poll_stream), [`poll_part`](Self::poll_part) and [`poll_bulk`](Self::poll_bulk) have
     /// nothing.
     pub fn owed(&mut self) -> Vec<Origin> {
-        let head = self.origins.get(self.me).applied;
+        self.tell_peers_of_writes();
+        let head = self.written();
         self.peers.owed(|peer| {
             peer.is_linked()
                 && (!peer.outbox.is_empty()

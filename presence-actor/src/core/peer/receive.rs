@@ -14,12 +14,11 @@ use super::{Contact, Peer};
 use crate::core::homed::{Asked, Word};
 use crate::core::{State, StateEvent};
 use crate::dot::OriginIx;
-use crate::op::Op;
+use crate::op::{Action, Op};
 use crate::pubsub::direct;
 use crate::pubsub::interest::Kind;
 use crate::raw::Raw;
 use crate::store::authors::Standing;
-use crate::store::keyspace::Effect;
 use crate::wire;
 use crate::wire::{Frame, Known, Subscribers};
 
@@ -199,7 +198,7 @@ impl State {
                 // up alive under it must be told before there is a link, on which it would take a snapshot without what
                 // it owns.
                 if !self.origins.is_gone(*origin) {
-                    self.origins.forgotten.remember(*origin, 0);
+                    self.replica.origins.forgotten.remember(*origin, 0);
                     self.events.push_back(StateEvent::DeclareGone(*origin, reason));
                 }
             } else if self.give_up(*origin, reason, now) {
@@ -214,7 +213,7 @@ impl State {
     }
 
     fn handle_applied(&mut self, from: Origin, seq: u64) {
-        let (me, head) = (self.origin(), self.origins.get(self.me).applied);
+        let (me, head) = (self.origin(), self.written());
         self.homed_progress();
         let Some(peer) = self.peers.get_mut(from) else { return };
         if seq > head {
@@ -234,11 +233,11 @@ impl State {
         let me = self.origin();
         let said = known.iter().find(|(origin, _)| *origin == me).map_or(0, |(_, seq)| seq);
         self.handle_applied(from, said);
-        let mine = self.origins.get(self.me);
+        let mine = self.replica.origins.get(self.replica.me);
         let is_placed = resync || self.peers.get(&from).is_some_and(|peer| peer.link.cursor.is_none());
         let reaches =
             is_placed && mine.log.reaches(said + 1, mine.applied) && !self.lacks_dead(&known.iter().collect());
-        let origins = &self.origins;
+        let origins = &self.replica.origins;
         let Some(peer) = self.peers.get_mut(from) else { return };
         if is_placed {
             peer.link.cursor = reaches.then_some(said + 1);
@@ -342,15 +341,15 @@ impl State {
         if self.arriving.unapplied.is_none() && std::mem::take(&mut self.arriving.draining) {
             self.arriving.draining = !self.drain_inboxes(&mut budget, now)?;
         }
-        self.repeat_erasures();
-        self.tell_watchers(Some(self.origin()), now);
+        self.replica.repeat_erasures();
+        self.replica.tell_watchers(Some(self.origin()), now);
         self.hand_out_early();
         Ok(())
     }
 
     fn apply_run(&mut self, run: Unapplied, budget: &mut usize, now: WallMs) -> Result<(), CodecError> {
         let Unapplied { from, author, mut next, run } = run;
-        let ix = self.origins.intern(author, self.life.age());
+        let ix = self.replica.intern(author);
         let mut stamp = Hlc::default();
         let mut tail = &run[..];
         while !tail.is_empty() && *budget > 0 {
@@ -367,9 +366,9 @@ impl State {
                 tail = &[];
             } else if self.origins.get(ix).inbox.is_empty() && self.depends_on_nothing_missing(&op) {
                 self.apply_remote(ix, next, &op, raw, now);
-            } else if self.origins.get_mut(ix).inbox.push(next, raw) {
+            } else if self.replica.origins.get_mut(ix).inbox.push(next, raw) {
                 let round = self.life.round();
-                self.origins.get_mut(ix).inbox.waiting_since.get_or_insert(round);
+                self.replica.origins.get_mut(ix).inbox.waiting_since.get_or_insert(round);
                 self.expect_from_others(&op, from);
                 self.arriving.blocked.insert(ix);
             } else {
@@ -381,7 +380,7 @@ impl State {
         if author == from
             && let Some(peer) = self.peers.get_mut(from)
         {
-            peer.link.confirmation_owed = Some(self.origins.get(ix).applied);
+            peer.link.confirmation_owed = Some(self.replica.origins.get(ix).applied);
         }
         if !tail.is_empty() {
             let run = run.slice(run.len() - tail.len()..);
@@ -401,21 +400,14 @@ impl State {
         }
     }
 
-    /// Whether all that an operation observed has been applied here.
-    pub(crate) fn depends_on_nothing_missing(&self, op: &Op<'_>) -> bool {
-        op.action.seen().is_none_or(|seen| seen.dots.iter().all(|(origin, seq)| self.origins.applied(*origin) >= *seq))
-    }
-
     fn apply_remote(&mut self, author: OriginIx, seq: u64, op: &Op<'_>, raw: &[u8], now: WallMs) {
-        self.tell_expired(now);
-        let erase = self.resolve(author, seq, &op.action);
-        self.keyspace.apply(op, &erase, Effect::Whole, &self.origins);
-        self.note_behind_sweep(author, seq, op);
-        let state = self.origins.advance(author, seq);
-        state.log.append(seq, self.life.round(), |bytes| bytes.extend_from_slice(raw));
+        self.replica.apply(author, seq, op, raw, now);
         self.stats.remote_ops += 1;
-        self.note_homed(author, seq, op);
-        self.tell_watchers(Some(self.origins.name(author)), now);
+        self.note_behind_sweep(author, seq, op);
+        if let Action::Settled { through } = op.action {
+            self.note_settled(self.origins.name(author), through);
+        }
+        self.note_homed_write();
     }
 
     /// Applies what waited for operations that have come since, within a budget. Returns whether that was all.
@@ -424,12 +416,12 @@ impl State {
         while progressed {
             progressed = false;
             for ix in self.arriving.blocked.clone() {
-                while let Some((seq, raw)) = self.origins.get_mut(ix).inbox.pop() {
+                while let Some((seq, raw)) = self.replica.origins.get_mut(ix).inbox.pop() {
                     let op = wire::decode_op(&mut &raw[..])?;
                     let ready = self.depends_on_nothing_missing(&op);
                     if !ready || *budget == 0 {
                         drop(op);
-                        self.origins.get_mut(ix).inbox.put_back(raw);
+                        self.replica.origins.get_mut(ix).inbox.put_back(raw);
                         if ready {
                             return Ok(false);
                         }
@@ -437,10 +429,10 @@ impl State {
                     }
                     *budget = budget.saturating_sub(op.action.weight());
                     self.apply_remote(ix, seq, &op, &raw, now);
-                    self.origins.get_mut(ix).inbox.waiting_since = Some(self.life.round());
+                    self.replica.origins.get_mut(ix).inbox.waiting_since = Some(self.replica.life.round());
                     progressed = true;
                 }
-                let state = self.origins.get_mut(ix);
+                let state = self.replica.origins.get_mut(ix);
                 if state.inbox.is_empty() {
                     state.inbox.waiting_since = None;
                     self.arriving.blocked.remove(&ix);

@@ -59,7 +59,7 @@ impl State {
         });
         if let Some(ix) = waiting {
             let author = self.origins.name(ix);
-            self.origins.get_mut(ix).inbox.waiting_since = Some(self.life.round());
+            self.replica.origins.get_mut(ix).inbox.waiting_since = Some(self.life.round());
             if self.peers.get(&author).is_some_and(Peer::is_greeted) {
                 self.request_snapshot(author);
             }
@@ -75,8 +75,8 @@ impl State {
     }
 
     fn pull_what_lags(&mut self) {
-        let origins = &self.origins;
-        for peer in self.pulls.take_due(self.life.round(), |origin| origins.applied(origin)) {
+        let origins = &self.replica.origins;
+        for peer in self.pulls.take_due(self.replica.life.round(), |origin| origins.applied(origin)) {
             self.pull(peer);
         }
     }
@@ -150,7 +150,7 @@ impl State {
         loop {
             let peer = self.peers.get_mut(to)?;
             let repair = *peer.link.repairs.front()?;
-            let state = self.origins.get(repair.origin);
+            let state = self.replica.origins.get(repair.origin);
             let Some(run) = state.log.run(repair.next, repair.until, self.portions.frame_bytes) else {
                 peer.link.repairs.pop_front();
                 continue;
@@ -180,22 +180,28 @@ impl State {
             } else {
                 others.map(|peer| peer.vector.get(&origin).copied().unwrap_or(0)).min()
             };
-            let state = self.origins.get_mut(ix);
-            state.log.prune_through(everyone.unwrap_or(state.applied), self.life.round().saturating_sub(KEPT_ROUNDS));
+            let state = self.replica.origins.get_mut(ix);
+            state.log.prune_through(
+                everyone.unwrap_or(state.applied),
+                self.replica.life.round().saturating_sub(KEPT_ROUNDS),
+            );
         }
         let mut bytes: usize = self.origins.iter().map(|(_, state)| state.log.bytes()).sum();
         while bytes > self.limits.oplog_bytes {
             let Some((largest, _)) = self.origins.iter().max_by_key(|(_, state)| state.log.bytes()) else { break };
-            let log = &mut self.origins.get_mut(largest).log;
+            let log = &mut self.replica.origins.get_mut(largest).log;
             let before = log.bytes();
             log.prune_oldest();
             bytes -= before - log.bytes();
         }
-        self.keyspace.spent.shrink();
+        self.replica.keyspace.spent.shrink();
         if self.loading.is_under_way() || self.is_held() || self.has_yet_to_meet() {
             return; // what a snapshot brings may continue what was erased here
         }
-        let (origins, peers) = (&self.origins, &self.peers);
-        self.keyspace.spent.collect(|| origins.vector(), |barrier| peers.values().all(|peer| peer.covers(barrier)));
+        let (origins, peers) = (&self.replica.origins, &self.peers);
+        self.replica
+            .keyspace
+            .spent
+            .collect(|| origins.vector(), |barrier| peers.values().all(|peer| peer.covers(barrier)));
     }
 }

@@ -12,7 +12,7 @@ use crate::wire::Frame;
 impl State {
     /// The next frame of the ordered stream to a peer; `None` when nothing is due.
     pub fn poll_stream(&mut self, to: Origin) -> Option<Bytes> {
-        let head = self.origins.get(self.me).applied;
+        let head = self.written();
         let peer = self.peers.get_mut(to).filter(|peer| peer.is_linked())?;
         if peer.outbox.owes_part() {
             return peer.outbox.take_part().map(Bytes::from);
@@ -50,7 +50,7 @@ impl State {
     fn own_ops_frame(&mut self, to: Origin, until: u64) -> Option<Vec<u8>> {
         let peer = self.peers.get_mut(to)?;
         let cursor = peer.link.cursor?;
-        let me = self.origins.get(self.me);
+        let me = self.replica.origins.get(self.replica.me);
         if cursor > until {
             return None;
         }

@@ -24,9 +24,9 @@ const SHARED: Owner = Owner::SHARED;
 fn world() -> World {
     let mut world = World::new(2);
     let (state, now) = (&mut world.nodes[0], world.now);
-    state.set(SHARED, b"s", b"v", None, now).unwrap();
-    state.hset(SHARED, b"h", &[b"f", b"v"], now).unwrap();
-    state.sadd(SHARED, b"m", &[b"a"], now).unwrap();
+    state.replica.set(SHARED, b"s", b"v", None, now).unwrap();
+    state.replica.hset(SHARED, b"h", &[b"f", b"v"], now).unwrap();
+    state.replica.sadd(SHARED, b"m", &[b"a"], now).unwrap();
     world.settle();
     world
 }
@@ -35,9 +35,9 @@ fn world() -> World {
 type Again = fn(&mut State, Owner, WallMs) -> bool;
 
 const AGAIN: [(&str, Again); 3] = [
-    ("a string", |state, owner, now| state.set_again(owner, b"s", b"w", now)),
-    ("a field", |state, owner, now| state.hset_again(owner, b"h", [b"f", b"w"], now)),
-    ("a member", |state, owner, now| state.sadd_again(owner, b"m", b"a", now)),
+    ("a string", |state, owner, now| state.replica.set_again(owner, b"s", b"w", now)),
+    ("a field", |state, owner, now| state.replica.hset_again(owner, b"h", [b"f", b"w"], now)),
+    ("a member", |state, owner, now| state.replica.sadd_again(owner, b"m", b"a", now)),
 ];
 
 /// Writes all three again. Returns which took the short path; where one did not, nothing may have changed.
@@ -73,37 +73,45 @@ type Do = fn(&mut State, WallMs);
 const OFF: &[(&str, Do, [bool; 3])] = &[
     (
         "a deadline",
-        |s, n| [b"s", b"h", b"m"].iter().for_each(|key| assert!(s.expire(*key, 1000, n).unwrap())),
+        |s, n| [b"s", b"h", b"m"].iter().for_each(|key| assert!(s.replica.expire(*key, 1000, n).unwrap())),
         [true; 3],
     ),
-    ("a deadline of its own", |s, n| s.set(SHARED, b"s", b"v", Some(9), n).unwrap(), [true, false, false]),
+    ("a deadline of its own", |s, n| s.replica.set(SHARED, b"s", b"v", Some(9), n).unwrap(), [true, false, false]),
     (
         "removal",
         |s, n| {
-            s.del(&[b"s", b"h", b"m"], n).unwrap();
+            s.replica.del(&[b"s", b"h", b"m"], n).unwrap();
         },
         [true; 3],
     ),
     (
         "another type",
         |s, n| {
-            s.del(&[b"s", b"h", b"m"], n).unwrap();
+            s.replica.del(&[b"s", b"h", b"m"], n).unwrap();
             for key in [b"s", b"h", b"m"] {
-                s.push(SHARED, End::Left, key, &[b"x"], n).unwrap();
+                s.replica.push(SHARED, End::Left, key, &[b"x"], n).unwrap();
             }
         },
         [true; 3],
     ),
-    ("a watch of its key", |s, n| drop(s.watch(&Selector::Key(b"h"[..].into()), n).unwrap()), [false, true, false]),
-    ("a watch of a prefix", |s, n| drop(s.watch(&Selector::Prefix(b""[..].into()), n).unwrap()), [true; 3]),
-    ("a blocked pop of its name", |s, _| assert!(s.keyspace.awaited.insert(b"m"[..].into())), [false, false, true]),
+    (
+        "a watch of its key",
+        |s, n| drop(s.replica.watch(&Selector::Key(b"h"[..].into()), n).unwrap()),
+        [false, true, false],
+    ),
+    ("a watch of a prefix", |s, n| drop(s.replica.watch(&Selector::Prefix(b""[..].into()), n).unwrap()), [true; 3]),
+    (
+        "a blocked pop of its name",
+        |s, _| assert!(s.replica.keyspace.awaited.insert(b"m"[..].into())),
+        [false, false, true],
+    ),
     (
         "a count beside the value",
         |s, n| {
-            s.set(SHARED, b"s", b"1", None, n).unwrap();
-            s.incrby(SHARED, b"s", 1, n).unwrap();
-            s.hset(SHARED, b"h", &[b"f", b"1"], n).unwrap();
-            s.hincrby(SHARED, b"h", b"f", 1, n).unwrap();
+            s.replica.set(SHARED, b"s", b"1", None, n).unwrap();
+            s.replica.incrby(SHARED, b"s", 1, n).unwrap();
+            s.replica.hset(SHARED, b"h", &[b"f", b"1"], n).unwrap();
+            s.replica.hincrby(SHARED, b"h", b"f", 1, n).unwrap();
         },
         [true, true, false],
     ),
@@ -125,9 +133,9 @@ fn what_others_have_written_is_not_written_again() {
     let now = world.now;
     assert_eq!(again(&mut world.nodes[1], SHARED, now), [false; 3], "another node's rows");
     assert_eq!(again(&mut world.nodes[0], Owner::NODE, now), [false; 3], "another owner's rows");
-    world.nodes[1].sadd(SHARED, b"m", &[b"a"], now).unwrap();
-    world.nodes[1].set(SHARED, b"s", b"x", None, now).unwrap();
-    world.nodes[1].hset(SHARED, b"h", &[b"f", b"x"], now).unwrap();
+    world.nodes[1].replica.sadd(SHARED, b"m", &[b"a"], now).unwrap();
+    world.nodes[1].replica.set(SHARED, b"s", b"x", None, now).unwrap();
+    world.nodes[1].replica.hset(SHARED, b"h", &[b"f", b"x"], now).unwrap();
     world.settle();
     assert_eq!(
         again(&mut world.nodes[0], SHARED, now),
@@ -151,7 +159,7 @@ impl Twins {
         let watchers = watched.then(|| {
             [&mut short, &mut general].map(|world| {
                 let now = world.now;
-                world.nodes[0].watch(&Selector::Key(b"k\0"[..].into()), now).unwrap().1
+                world.nodes[0].replica.watch(&Selector::Key(b"k\0"[..].into()), now).unwrap().1
             })
         });
         Self { short, general, watchers }
@@ -162,19 +170,19 @@ impl Twins {
         match step {
             Step::Write(node, Write::Set(k, v)) => {
                 let (key, value) = ([b'k', *k], value(*v));
-                self.short.nodes[*node].set(SHARED, &key, &value, None, now).unwrap();
-                self.general.nodes[*node].write_value(SHARED, &key, &value, None, None, now);
+                self.short.nodes[*node].replica.set(SHARED, &key, &value, None, now).unwrap();
+                self.general.nodes[*node].replica.write_value(SHARED, &key, &value, None, None, now);
             }
             Step::Write(node, Write::Hset(owner, k, f, v)) => {
                 let (key, value) = ([b'k', *k], value(*v));
                 let pair: [&[u8]; 2] = [&[*f], &value];
-                let short = self.short.nodes[*node].hset(*owner, &key, &pair, now);
-                assert_eq!(short, self.general.nodes[*node].write_fields(*owner, &key, &pair, now));
+                let short = self.short.nodes[*node].replica.hset(*owner, &key, &pair, now);
+                assert_eq!(short, self.general.nodes[*node].replica.write_fields(*owner, &key, &pair, now));
             }
             Step::Write(node, Write::Sadd(owner, k, m)) => {
                 let key = [b'k', *k];
-                let short = self.short.nodes[*node].sadd(*owner, &key, &[&[*m]], now);
-                assert_eq!(short, self.general.nodes[*node].write_members(*owner, &key, &[&[*m]], now));
+                let short = self.short.nodes[*node].replica.sadd(*owner, &key, &[&[*m]], now);
+                assert_eq!(short, self.general.nodes[*node].replica.write_members(*owner, &key, &[&[*m]], now));
             }
             other => {
                 convergence::perform(&mut self.short, other);

@@ -29,33 +29,33 @@ const NOW: WallMs = WallMs(1_000_000);
 #[test]
 fn over_its_memory_a_node_refuses_what_adds_and_goes_on_with_all_else() {
     let mut node = State::local(Limits::default(), 0);
-    node.set(SHARED, b"k", &[b'x'; 1000], None, NOW).unwrap();
-    node.sadd(SHARED, b"s", &[b"a"], NOW).unwrap();
-    node.push(SHARED, End::Left, b"l", &[b"a"], NOW).unwrap();
+    node.replica.set(SHARED, b"k", &[b'x'; 1000], None, NOW).unwrap();
+    node.replica.sadd(SHARED, b"s", &[b"a"], NOW).unwrap();
+    node.replica.push(SHARED, End::Left, b"l", &[b"a"], NOW).unwrap();
     let used = node.stats().memory_bytes;
-    node.limits.max_memory_bytes = used;
-    assert!(node.sadd(SHARED, b"s", &[b"b"], NOW).is_ok(), "at the cap");
+    node.replica.limits.max_memory_bytes = used;
+    assert!(node.replica.sadd(SHARED, b"s", &[b"b"], NOW).is_ok(), "at the cap");
     let used = node.stats().memory_bytes;
-    node.limits.max_memory_bytes = used - 1;
+    node.replica.limits.max_memory_bytes = used - 1;
     let refused = Err(Error::OutOfMemory { used, limit: used - 1 });
     assert_eq!(
-        node.set(SHARED, b"k", b"", None, NOW),
+        node.replica.set(SHARED, b"k", b"", None, NOW),
         refused,
         "one past it, even where less would be stored, as Redis has it"
     );
-    assert_eq!(node.sadd(SHARED, b"s", &[b"c"], NOW).map(drop), refused);
-    assert_eq!(node.hset(SHARED, b"h", &[b"f", b"v"], NOW).map(drop), refused);
-    assert_eq!(node.incrby(SHARED, b"n", 1, NOW).map(drop), refused);
-    assert_eq!(node.hincrby(SHARED, b"h", b"n", 1, NOW).map(drop), refused);
-    assert_eq!(node.push(SHARED, End::Right, b"l", &[b"b"], NOW).map(drop), refused);
-    assert_eq!(node.set_nx(b"new", b"v", None, |_| None, NOW).map(drop), refused);
+    assert_eq!(node.replica.sadd(SHARED, b"s", &[b"c"], NOW).map(drop), refused);
+    assert_eq!(node.replica.hset(SHARED, b"h", &[b"f", b"v"], NOW).map(drop), refused);
+    assert_eq!(node.replica.incrby(SHARED, b"n", 1, NOW).map(drop), refused);
+    assert_eq!(node.replica.hincrby(SHARED, b"h", b"n", 1, NOW).map(drop), refused);
+    assert_eq!(node.replica.push(SHARED, End::Right, b"l", &[b"b"], NOW).map(drop), refused);
+    assert_eq!(node.replica.set_nx(b"new", b"v", None, None, NOW).map(drop), refused);
     assert_eq!(node.stats().memory_bytes, used, "nothing was written");
     assert_eq!(node.scard(b"s", NOW), Ok(2));
-    assert_eq!(node.expire(b"s", 100, NOW), Ok(true));
-    assert_eq!(node.pop(End::Left, b"l", |_| None, NOW).unwrap().into_value().as_deref(), Some(&b"a"[..]));
-    assert_eq!(node.compare_and_set(b"k", Some(&[b'x'; 1000]), None, None, |_| None, NOW), Ok(Answer::Flag(true)));
-    assert!(node.set(SHARED, b"k", b"v", None, NOW).is_ok(), "there is room again");
-    node.del(&[b"k", b"s"], NOW).unwrap();
+    assert_eq!(node.replica.expire(b"s", 100, NOW), Ok(true));
+    assert_eq!(node.replica.pop(End::Left, b"l", None, NOW).unwrap().into_value().as_deref(), Some(&b"a"[..]));
+    assert_eq!(node.replica.compare_and_set(b"k", Some(&[b'x'; 1000]), None, None, None, NOW), Ok(Answer::Flag(true)));
+    assert!(node.replica.set(SHARED, b"k", b"v", None, NOW).is_ok(), "there is room again");
+    node.replica.del(&[b"k", b"s"], NOW).unwrap();
     assert_eq!(node.stats().memory_bytes, 0, "what is gone costs nothing");
 }
 
@@ -63,11 +63,11 @@ fn over_its_memory_a_node_refuses_what_adds_and_goes_on_with_all_else() {
 fn what_peers_write_is_taken_beyond_the_cap_and_counted() {
     let limits = Limits { max_memory_bytes: 2_000, ..Limits::default() };
     let mut world = World::with(2, &limits);
-    while world.nodes[0].sadd(SHARED, b"s", &[&[b'x'; 100]], world.now).is_ok() {
+    while world.nodes[0].replica.sadd(SHARED, b"s", &[&[b'x'; 100]], world.now).is_ok() {
         world.incrby(1, "n", 1);
         let now = world.now;
         let n = world.nodes[0].stats().rows.to_string();
-        if world.nodes[0].sadd(SHARED, b"t", &[n.as_bytes()], now).is_err() {
+        if world.nodes[0].replica.sadd(SHARED, b"t", &[n.as_bytes()], now).is_err() {
             break;
         }
     }
@@ -77,7 +77,7 @@ fn what_peers_write_is_taken_beyond_the_cap_and_counted() {
     assert_eq!(a, b, "the account is the same wherever the rows came from");
     assert!(a > 2_000);
     let now = world.now;
-    assert!(matches!(world.nodes[1].set(SHARED, b"k", b"v", None, now), Err(Error::OutOfMemory { .. })));
+    assert!(matches!(world.nodes[1].replica.set(SHARED, b"k", b"v", None, now), Err(Error::OutOfMemory { .. })));
 }
 
 #[test]
@@ -107,11 +107,11 @@ fn a_peer_queue_takes_messages_up_to_its_bytes_and_drops_and_counts_those_past_i
     world.flush();
     assert_eq!(world.nodes[0].publish(b"t", &[0; 100]), Ok(1));
     let one = world.nodes[0].peers.values().next().unwrap().outbox.message_bytes();
-    world.nodes[0].limits.peer_queue_bytes = 2 * one;
+    world.nodes[0].replica.limits.peer_queue_bytes = 2 * one;
     assert_eq!(world.nodes[0].publish(b"t", &[0; 100]), Ok(1), "at the cap");
     assert_eq!(world.nodes[0].publish(b"t", &[0; 100]), Ok(0), "past it");
     assert_eq!(world.nodes[0].stats().messages_dropped, 1);
-    world.nodes[0].incrby(SHARED, b"n", 1, now).unwrap();
+    world.nodes[0].replica.incrby(SHARED, b"n", 1, now).unwrap();
     world.flush();
     assert_eq!(world.get(1, "n").as_deref(), Some("1"), "operations are never dropped");
 }
@@ -157,7 +157,7 @@ fn a_clock_ahead_by_the_cap_is_followed_and_one_past_it_is_reported() {
     let reported = |ahead_ms: u64| {
         let mut world = World::with(2, &Limits { max_clock_skew: Duration::from_mins(1), ..Limits::default() });
         let then = world.now.plus_ms(ahead_ms);
-        world.nodes[1].incrby(SHARED, b"n", 1, then).unwrap();
+        world.nodes[1].replica.incrby(SHARED, b"n", 1, then).unwrap();
         world.flush();
         std::iter::from_fn(|| world.nodes[0].poll_event()).any(|event| matches!(event, StateEvent::ClockAhead { .. }))
     };
@@ -171,7 +171,7 @@ fn a_removal_that_saw_more_contributions_than_one_operation_lists_is_split() {
         let mut world = World::new(2);
         let now = world.now;
         for n in 0..fields {
-            world.nodes[0].hincrby(SHARED, b"h", format!("{n:0name$}").as_bytes(), 1, now).unwrap();
+            world.nodes[0].replica.hincrby(SHARED, b"h", format!("{n:0name$}").as_bytes(), 1, now).unwrap();
         }
         world.flush();
         let before = world.nodes[1].stats().local_ops;
@@ -194,8 +194,8 @@ fn spent_contributions_beyond_the_cap_are_forgotten() {
     let now = world.now;
     for n in 0..=MAX_SPENT_COUNTS {
         let key = n.to_string();
-        world.nodes[0].incrby(SHARED, key.as_bytes(), 1, now).unwrap();
-        world.nodes[0].del(&[key.as_bytes()], now).unwrap();
+        world.nodes[0].replica.incrby(SHARED, key.as_bytes(), 1, now).unwrap();
+        world.nodes[0].replica.del(&[key.as_bytes()], now).unwrap();
     }
     assert_eq!(world.nodes[0].keyspace.spent.len(), MAX_SPENT_COUNTS + 1);
     world.gossip(0);

@@ -95,21 +95,21 @@ fn apply(world: &mut World, node: usize, write: &Write) {
     let shared = Owner::SHARED;
     // Errors (a wrong type, mostly) are fine: they must change nothing, which the invariants and digests see.
     let _ = match write {
-        Write::Set(k, v) => state.set(shared, &key(k), v.to_string().as_bytes(), None, now).err(),
-        Write::Setex(k, v, s) => state.set(shared, &key(k), v.to_string().as_bytes(), Some(*s), now).err(),
-        Write::Incrby(k, by) => state.incrby(shared, &key(k), *by, now).err(),
-        Write::Sadd(o, k, m) => state.sadd(*o, &key(k), &[&[*m]], now).err(),
-        Write::Srem(k, m) => state.srem(&key(k), &[&[*m]], now).err(),
-        Write::Hset(o, k, f, v) => state.hset(*o, &key(k), &[&[*f], v.to_string().as_bytes()], now).err(),
-        Write::Hincrby(k, f, by) => state.hincrby(shared, &key(k), &[*f], *by, now).err(),
-        Write::Hincrbyex(k, f, by, s) => state.hincrbyex(shared, &key(k), &[*f], *by, *s, now).err(),
-        Write::Hdel(k, f) => state.hdel(&key(k), &[&[*f]], now).err(),
-        Write::Del(k) => state.del(&[&key(k)], now).err(),
-        Write::Expire(k, s) => state.expire(&key(k), *s, now).err(),
-        Write::Persist(k) => state.persist(&key(k), now).err(),
-        Write::Push(o, end, k, v) => state.push(*o, *end, &key(k), &[&[*v]], now).err(),
-        Write::PushTwo(end, k, v) => state.push(shared, *end, &key(k), &[&[*v], &[v ^ 1]], now).err(),
-        Write::Pop(end, k) => state.pop(*end, &key(k), |_| None, now).err(),
+        Write::Set(k, v) => state.replica.set(shared, &key(k), v.to_string().as_bytes(), None, now).err(),
+        Write::Setex(k, v, s) => state.replica.set(shared, &key(k), v.to_string().as_bytes(), Some(*s), now).err(),
+        Write::Incrby(k, by) => state.replica.incrby(shared, &key(k), *by, now).err(),
+        Write::Sadd(o, k, m) => state.replica.sadd(*o, &key(k), &[&[*m]], now).err(),
+        Write::Srem(k, m) => state.replica.srem(&key(k), &[&[*m]], now).err(),
+        Write::Hset(o, k, f, v) => state.replica.hset(*o, &key(k), &[&[*f], v.to_string().as_bytes()], now).err(),
+        Write::Hincrby(k, f, by) => state.replica.hincrby(shared, &key(k), &[*f], *by, now).err(),
+        Write::Hincrbyex(k, f, by, s) => state.replica.hincrbyex(shared, &key(k), &[*f], *by, *s, now).err(),
+        Write::Hdel(k, f) => state.replica.hdel(&key(k), &[&[*f]], now).err(),
+        Write::Del(k) => state.replica.del(&[&key(k)], now).err(),
+        Write::Expire(k, s) => state.replica.expire(&key(k), *s, now).err(),
+        Write::Persist(k) => state.replica.persist(&key(k), now).err(),
+        Write::Push(o, end, k, v) => state.replica.push(*o, *end, &key(k), &[&[*v]], now).err(),
+        Write::PushTwo(end, k, v) => state.replica.push(shared, *end, &key(k), &[&[*v], &[v ^ 1]], now).err(),
+        Write::Pop(end, k) => state.replica.pop(*end, &key(k), None, now).err(),
         Write::EndSession(s) => {
             state.end_session(Owner::session(*s), now);
             None

@@ -30,7 +30,7 @@ fn repaired(world: &World) -> (u64, u64) {
 }
 
 fn assert_same_digest(world: &World) {
-    let digests: Vec<u64> = world.nodes.iter().map(State::digest).collect();
+    let digests: Vec<u64> = world.nodes.iter().map(|node| node.digest()).collect();
     assert!(digests.windows(2).all(|pair| pair[0] == pair[1]), "{digests:?}");
 }
 
@@ -572,16 +572,16 @@ fn a_key_that_is_gone_costs_nothing_once_all_peers_know() {
     let mut world = World::new(3);
     let now = world.now;
     world.fill(0, "set", 50);
-    world.nodes[1].hset(Owner::SHARED, b"hash", &[b"f", b"v"], now).unwrap();
-    world.nodes[1].hincrby(Owner::SHARED, b"hash", b"n", 5, now).unwrap();
-    world.nodes[2].incrby(Owner::NODE, b"count", 3, now).unwrap();
+    world.nodes[1].replica.hset(Owner::SHARED, b"hash", &[b"f", b"v"], now).unwrap();
+    world.nodes[1].replica.hincrby(Owner::SHARED, b"hash", b"n", 5, now).unwrap();
+    world.nodes[2].replica.incrby(Owner::NODE, b"count", 3, now).unwrap();
     world.incrby(1, "count", 3);
-    world.nodes[2].set(Owner::SHARED, b"string", b"v", Some(100), now).unwrap();
-    world.nodes[0].expire(b"set", 50, now).unwrap();
+    world.nodes[2].replica.set(Owner::SHARED, b"string", b"v", Some(100), now).unwrap();
+    world.nodes[0].replica.expire(b"set", 50, now).unwrap();
     world.settle();
     let now = world.now;
     for (node, key) in ["set", "hash", "count", "string"].into_iter().enumerate() {
-        world.nodes[node % 3].del(&[key.as_bytes()], now).unwrap();
+        world.nodes[node % 3].replica.del(&[key.as_bytes()], now).unwrap();
     }
     world.rounds(ENOUGH_ROUNDS);
     for node in &world.nodes {
@@ -652,7 +652,7 @@ proptest! {
         assert_same_view(&world);
         for k in 0_u8..4 {
             let now = world.now;
-            world.nodes[0].del(&[&[b'k', k]], now).unwrap();
+            world.nodes[0].replica.del(&[&[b'k', k]], now).unwrap();
         }
         world.rounds(2 * ENOUGH_ROUNDS);
         prop_assert!(world.nodes.iter().all(|node| node.stats().rows == 0));

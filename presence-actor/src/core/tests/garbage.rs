@@ -104,20 +104,20 @@ fn seen_frames() -> Vec<Bytes> {
     let now = world.now;
     let family = world.nodes[0].open_family();
     for node in &mut world.nodes {
-        node.sadd(Owner::NODE, b"s", &[b"a", b"b"], now).unwrap();
-        node.hset(Owner::SHARED, b"h", &[b"f", b"1"], now).unwrap();
-        node.hincrby(Owner::SHARED, b"h", b"n", 5, now).unwrap();
-        node.incrby(Owner::SHARED, b"c", 7, now).unwrap();
-        node.set(Owner::SHARED, b"t", b"v", Some(100), now).unwrap();
-        node.expire(b"h", 50, now).unwrap();
-        node.push(Owner::SHARED, End::Left, b"l", &[b"a", b"b"], now).unwrap();
+        node.replica.sadd(Owner::NODE, b"s", &[b"a", b"b"], now).unwrap();
+        node.replica.hset(Owner::SHARED, b"h", &[b"f", b"1"], now).unwrap();
+        node.replica.hincrby(Owner::SHARED, b"h", b"n", 5, now).unwrap();
+        node.replica.incrby(Owner::SHARED, b"c", 7, now).unwrap();
+        node.replica.set(Owner::SHARED, b"t", b"v", Some(100), now).unwrap();
+        node.replica.expire(b"h", 50, now).unwrap();
+        node.replica.push(Owner::SHARED, End::Left, b"l", &[b"a", b"b"], now).unwrap();
     }
     // The interest has to be known before the message is published, or nobody is sent it.
     world.nodes[0].subscribe(Kind::Topic, b"chat", family, Owner::SHARED).unwrap();
     world.settle();
-    world.nodes[0].del(&[b"c"], now).unwrap();
-    world.nodes[1].srem(b"s", &[b"a"], now).unwrap();
-    world.nodes[1].pop(End::Right, b"l", |_| None, now).unwrap();
+    world.nodes[0].replica.del(&[b"c"], now).unwrap();
+    world.nodes[1].replica.srem(b"s", &[b"a"], now).unwrap();
+    world.nodes[1].replica.pop(End::Right, b"l", None, now).unwrap();
     world.nodes[1].publish(b"chat", b"hello").unwrap();
     let (joiner, server) = (world.add(member(2, 1), Limits::default()), world.origin(0));
     world.nodes[joiner].request_snapshot(server);
@@ -193,7 +193,7 @@ proptest! {
             node.handle_time(now);
             let _ = (node.digest(), node.stats());
             while node.poll_event().is_some() {}
-            node.incrby(Owner::SHARED, b"mine", 1, now).unwrap();
+            node.replica.incrby(Owner::SHARED, b"mine", 1, now).unwrap();
         }
         node.check_invariants();
     }
@@ -220,7 +220,7 @@ proptest! {
             node.check_invariants();
         }
         for key in [&b"s"[..], b"h", b"c", b"t", b"l"] {
-            let _ = node.del(&[key], now);
+            let _ = node.replica.del(&[key], now);
             node.check_invariants();
         }
     }
@@ -244,7 +244,7 @@ proptest! {
 fn the_stamps_of_a_peer_whose_clock_is_minutes_ahead_are_kept_and_not_followed() {
     let mut world = World::new(2);
     let ahead = world.now.plus_ms(300_000);
-    world.nodes[1].set(Owner::SHARED, b"k", b"from the future", None, ahead).unwrap();
+    world.nodes[1].replica.set(Owner::SHARED, b"k", b"from the future", None, ahead).unwrap();
     world.flush();
     let told = std::iter::from_fn(|| world.nodes[0].poll_event()).collect::<Vec<_>>();
     let peer = world.origin(1);
@@ -262,7 +262,7 @@ fn the_stamps_of_a_peer_whose_clock_is_minutes_ahead_are_kept_and_not_followed()
         "what was seen is replaced, whatever its stamp"
     );
     for write in 0..10 {
-        world.nodes[1].incrby(Owner::SHARED, b"n", write, ahead).unwrap();
+        world.nodes[1].replica.incrby(Owner::SHARED, b"n", write, ahead).unwrap();
         world.flush();
     }
     let told_again = std::iter::from_fn(|| world.nodes[0].poll_event())
@@ -277,14 +277,14 @@ fn a_fast_clock_elsewhere_does_not_let_keys_die_early() {
     for skew_ms in [40_000, 300_000] {
         let mut world = World::new(3);
         let now = world.now;
-        world.nodes[0].set(Owner::SHARED, b"w", b"v", Some(30), now).unwrap();
+        world.nodes[0].replica.set(Owner::SHARED, b"w", b"v", Some(30), now).unwrap();
         world.flush();
-        world.nodes[2].set(Owner::SHARED, b"k", b"v", None, now.plus_ms(skew_ms)).unwrap();
+        world.nodes[2].replica.set(Owner::SHARED, b"k", b"v", None, now.plus_ms(skew_ms)).unwrap();
         world.nodes[2].handle_time(now);
         world.flush();
         for node in 0..2 {
             assert_eq!(world.nodes[node].ttl(b"w", now).unwrap().as_seconds(), 30);
-            world.nodes[node].set(Owner::SHARED, b"m", b"v", Some(5), now).unwrap();
+            world.nodes[node].replica.set(Owner::SHARED, b"m", b"v", Some(5), now).unwrap();
             assert_eq!(world.nodes[node].ttl(b"m", now).unwrap().as_seconds(), 5);
         }
         world.pass(29_000);

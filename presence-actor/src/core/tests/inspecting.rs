@@ -5,7 +5,7 @@ use std::time::Duration;
 use headcount_cluster::NodeId;
 
 use super::world::World;
-use crate::core::commands::inspect::{Inspected, Most};
+use crate::core::replica::inspect::{Inspected, Most};
 use crate::dot::Owner;
 use crate::element::End;
 use crate::reply::Type;
@@ -18,7 +18,7 @@ fn inspect(world: &World, node: usize, key: &str) -> Option<Inspected> {
 
 /// Its items, each as `field=value owners`.
 fn items(inspected: &Inspected) -> Vec<String> {
-    let text = |item: &super::super::commands::inspect::Item| {
+    let text = |item: &super::super::replica::inspect::Item| {
         let field = item.field.as_ref().map_or(String::new(), |field| format!("{}=", field.escape_ascii()));
         let owners: Vec<&str> = item.owners.iter().map(NodeId::whole).collect();
         format!("{field}{} [{}]", item.value.escape_ascii(), owners.join(" "))
@@ -32,13 +32,13 @@ fn items(inspected: &Inspected) -> Vec<String> {
 fn each_item_has_the_nodes_with_which_it_leaves() {
     let mut world = World::new(3);
     let now = world.now;
-    let session = world.nodes[1].open_session();
-    world.nodes[0].sadd(Owner::NODE, b"lobby", &[b"ann", b"bob"], now).unwrap();
-    world.nodes[1].sadd(session, b"lobby", &[b"bob", b"cat"], now).unwrap();
+    let session = world.nodes[1].replica.open_session();
+    world.nodes[0].replica.sadd(Owner::NODE, b"lobby", &[b"ann", b"bob"], now).unwrap();
+    world.nodes[1].replica.sadd(session, b"lobby", &[b"bob", b"cat"], now).unwrap();
     world.flush();
-    world.nodes[2].sadd(Owner::SHARED, b"lobby", &[b"cat"], now).unwrap();
-    world.nodes[2].hset(Owner::NODE, b"room", &[b"map", b"desert"], now).unwrap();
-    world.nodes[2].push(Owner::SHARED, End::Right, b"queue", &[b"one", b"two"], now).unwrap();
+    world.nodes[2].replica.sadd(Owner::SHARED, b"lobby", &[b"cat"], now).unwrap();
+    world.nodes[2].replica.hset(Owner::NODE, b"room", &[b"map", b"desert"], now).unwrap();
+    world.nodes[2].replica.push(Owner::SHARED, End::Right, b"queue", &[b"one", b"two"], now).unwrap();
     world.flush();
     for node in 0..3 {
         let lobby = inspect(&world, node, "lobby").unwrap();
@@ -57,13 +57,13 @@ fn each_item_has_the_nodes_with_which_it_leaves() {
 fn only_the_beginning_of_much_is_given() {
     let mut world = World::new(1);
     let now = world.now;
-    world.nodes[0].set(Owner::SHARED, b"long", b"0123456789", Some(60), now).unwrap();
+    world.nodes[0].replica.set(Owner::SHARED, b"long", b"0123456789", Some(60), now).unwrap();
     let long = inspect(&world, 0, "long").unwrap();
     assert_eq!((&long.items[0].value[..], long.items[0].value_bytes), (&b"01234567"[..], 10));
     assert_eq!(long.expires_in, Some(Duration::from_mins(1)));
     let members: Vec<Vec<u8>> = (0..10_u8).map(|n| vec![n]).collect();
     let members: Vec<&[u8]> = members.iter().map(Vec::as_slice).collect();
-    world.nodes[0].sadd(Owner::SHARED, b"many", &members, now).unwrap();
+    world.nodes[0].replica.sadd(Owner::SHARED, b"many", &members, now).unwrap();
     let many = inspect(&world, 0, "many").unwrap();
     assert_eq!((many.count, many.items.len()), (10, 3));
 }
@@ -74,9 +74,9 @@ fn a_node_knows_the_names_that_it_writes_most() {
     for round in 0..100_u32 {
         let now = world.now;
         for _ in 0..4 {
-            world.nodes[0].hset(Owner::SHARED, b"often", &[b"f", &round.to_le_bytes()], now).unwrap();
+            world.nodes[0].replica.hset(Owner::SHARED, b"often", &[b"f", &round.to_le_bytes()], now).unwrap();
         }
-        world.nodes[0].sadd(Owner::SHARED, b"seldom", &[&round.to_le_bytes()], now).unwrap();
+        world.nodes[0].replica.sadd(Owner::SHARED, b"seldom", &[&round.to_le_bytes()], now).unwrap();
         world.nodes[0].publish(b"chat", b"hello").unwrap();
         world.nodes[0].handle_gossip(now);
     }

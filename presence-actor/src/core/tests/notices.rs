@@ -31,7 +31,7 @@ fn memory_is_spoken_of_when_it_gets_short_and_full_and_when_there_is_room_again(
             }
             let now = world.now;
             let value = [b'x'; 1000];
-            world.nodes[0].set(Owner::SHARED, format!("{until}/{n}").as_bytes(), &value, None, now).unwrap();
+            world.nodes[0].replica.set(Owner::SHARED, format!("{until}/{n}").as_bytes(), &value, None, now).unwrap();
         }
     };
     fill(&mut world, 50_000);

@@ -104,13 +104,13 @@ impl Pair {
         let now = self.world.now;
         match step {
             Step::Sadd(node, member) => {
-                self.world.nodes[*node].sadd(SHARED, SET, &[&[*member]], now).unwrap();
+                self.world.nodes[*node].replica.sadd(SHARED, SET, &[&[*member]], now).unwrap();
                 let set = &self.oracles[*node].set;
                 let op = set.add(*member, set.read_ctx().derive_add_ctx(*node));
                 self.write(*node, Op::Set(op));
             }
             Step::Srem(node, member) => {
-                let removed = self.world.nodes[*node].srem(SET, &[&[*member]], now).unwrap();
+                let removed = self.world.nodes[*node].replica.srem(SET, &[&[*member]], now).unwrap();
                 let there = self.oracles[*node].set.contains(member);
                 assert_eq!(removed == 1, there.val);
                 if there.val {
@@ -119,14 +119,14 @@ impl Pair {
                 }
             }
             Step::Hset(node, field, value) => {
-                self.world.nodes[*node].hset(SHARED, HASH, &[&[*field], &[*value]], now).unwrap();
+                self.world.nodes[*node].replica.hset(SHARED, HASH, &[&[*field], &[*value]], now).unwrap();
                 let hash = &self.oracles[*node].hash;
                 let context = hash.read_ctx().derive_add_ctx(*node);
                 let op = hash.update(*field, context, |register, context| register.write(*value, context));
                 self.write(*node, Op::Hash(op));
             }
             Step::Hdel(node, field) => {
-                let removed = self.world.nodes[*node].hdel(HASH, &[&[*field]], now).unwrap();
+                let removed = self.world.nodes[*node].replica.hdel(HASH, &[&[*field]], now).unwrap();
                 let there = self.oracles[*node].hash.get(field);
                 assert_eq!(removed == 1, there.val.is_some());
                 if there.val.is_some() {
@@ -138,7 +138,7 @@ impl Pair {
                 }
             }
             Step::Incrby(node, by) => {
-                self.world.nodes[*node].incrby(SHARED, COUNTER, *by, now).unwrap();
+                self.world.nodes[*node].replica.incrby(SHARED, COUNTER, *by, now).unwrap();
                 let counter = &self.oracles[*node].counter;
                 let steps = by.unsigned_abs();
                 let op = if *by < 0 { counter.dec_many(*node, steps) } else { counter.inc_many(*node, steps) };

@@ -9,8 +9,8 @@ const SHARED: Owner = Owner::SHARED;
 
 fn set(world: &mut World, node: usize, owner: Owner, value: &str) {
     let now = world.now;
-    world.nodes[node].set(owner, b"k", value.as_bytes(), None, now).unwrap();
-    world.nodes[node].hset(owner, b"h", &[b"f", value.as_bytes()], now).unwrap();
+    world.nodes[node].replica.set(owner, b"k", value.as_bytes(), None, now).unwrap();
+    world.nodes[node].replica.hset(owner, b"h", &[b"f", value.as_bytes()], now).unwrap();
 }
 
 /// The string and the field as a node shows them.
@@ -85,7 +85,7 @@ fn a_shared_value_that_an_owned_one_had_not_seen_shows_again_when_the_owner_dies
 #[test]
 fn a_session_that_ends_leaves_what_others_have_overwritten() {
     let mut world = World::new(2);
-    let session = world.nodes[0].open_session();
+    let session = world.nodes[0].replica.open_session();
     set(&mut world, 0, session, "mine");
     world.flush();
     set(&mut world, 1, Owner::NODE, "yours");
@@ -104,9 +104,9 @@ fn a_session_that_ends_leaves_what_others_have_overwritten() {
 fn a_counter_shows_what_those_who_are_here_have_counted() {
     let mut world = World::new(2);
     let now = world.now;
-    let sessions = [(); 3].map(|()| world.nodes[0].open_session());
+    let sessions = [(); 3].map(|()| world.nodes[0].replica.open_session());
     for session in sessions {
-        world.nodes[0].incrby(session, b"k", 1, now).unwrap();
+        world.nodes[0].replica.incrby(session, b"k", 1, now).unwrap();
     }
     world.incrby(1, "k", 10);
     world.flush();
@@ -118,7 +118,7 @@ fn a_counter_shows_what_those_who_are_here_have_counted() {
     assert_eq!(world.get(1, "k").as_deref(), Some("10"));
     world.introduce(0, 1);
     assert_eq!(world.get(1, "k").as_deref(), Some("12"));
-    assert!(world.nodes[1].expire(b"k", 60, now).unwrap());
+    assert!(world.nodes[1].replica.expire(b"k", 60, now).unwrap());
     assert_eq!(world.get(1, "k").as_deref(), Some("12"));
     world.pass(60_000);
     assert_eq!(world.get(1, "k"), None);

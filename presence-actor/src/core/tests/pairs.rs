@@ -90,21 +90,21 @@ impl Command {
     /// Runs it. Returns whether it was no error.
     fn run(self, node: &mut State, now: WallMs) -> bool {
         let error = match self {
-            Set(value) => node.set(SHARED, KEY, value.as_bytes(), None, now).err(),
-            Setex(value, seconds) => node.set(SHARED, KEY, value.as_bytes(), Some(seconds), now).err(),
-            Incrby(by) => node.incrby(SHARED, KEY, by, now).err(),
-            Sadd(member) => node.sadd(SHARED, KEY, &[member.as_bytes()], now).err(),
-            Hset(field, value) => node.hset(SHARED, KEY, &[field.as_bytes(), value.as_bytes()], now).err(),
-            Hincrby(field, by) => node.hincrby(SHARED, KEY, field.as_bytes(), by, now).err(),
-            Expire(seconds) => node.expire(KEY, seconds, now).err(),
-            Persist => node.persist(KEY, now).err(),
-            Del => node.del(&[KEY], now).err(),
-            Srem(member) => node.srem(KEY, &[member.as_bytes()], now).err(),
-            Hdel(field) => node.hdel(KEY, &[field.as_bytes()], now).err(),
-            Rpush(values) => node.push(SHARED, End::Right, KEY, &bytes(values), now).err(),
-            Lpush(values) => node.push(SHARED, End::Left, KEY, &bytes(values), now).err(),
-            Rpop => node.pop(End::Right, KEY, |_| None, now).err(),
-            Lpop => node.pop(End::Left, KEY, |_| None, now).err(),
+            Set(value) => node.replica.set(SHARED, KEY, value.as_bytes(), None, now).err(),
+            Setex(value, seconds) => node.replica.set(SHARED, KEY, value.as_bytes(), Some(seconds), now).err(),
+            Incrby(by) => node.replica.incrby(SHARED, KEY, by, now).err(),
+            Sadd(member) => node.replica.sadd(SHARED, KEY, &[member.as_bytes()], now).err(),
+            Hset(field, value) => node.replica.hset(SHARED, KEY, &[field.as_bytes(), value.as_bytes()], now).err(),
+            Hincrby(field, by) => node.replica.hincrby(SHARED, KEY, field.as_bytes(), by, now).err(),
+            Expire(seconds) => node.replica.expire(KEY, seconds, now).err(),
+            Persist => node.replica.persist(KEY, now).err(),
+            Del => node.replica.del(&[KEY], now).err(),
+            Srem(member) => node.replica.srem(KEY, &[member.as_bytes()], now).err(),
+            Hdel(field) => node.replica.hdel(KEY, &[field.as_bytes()], now).err(),
+            Rpush(values) => node.replica.push(SHARED, End::Right, KEY, &bytes(values), now).err(),
+            Lpush(values) => node.replica.push(SHARED, End::Left, KEY, &bytes(values), now).err(),
+            Rpop => node.replica.pop(End::Right, KEY, None, now).err(),
+            Lpop => node.replica.pop(End::Left, KEY, None, now).err(),
         };
         error.is_none()
     }

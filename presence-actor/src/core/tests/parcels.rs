@@ -48,7 +48,7 @@ fn a_large_message_gets_its_turn_beside_a_stream_that_never_ends() {
     world.nodes[0].publish(b"maps", &vec![7; 1 << 20]).unwrap();
     let (to, now) = (world.origin(1), world.now);
     for n in 0..100 {
-        world.nodes[0].set(crate::Owner::SHARED, b"map", &vec![n; 500_000], None, now).unwrap();
+        world.nodes[0].replica.set(crate::Owner::SHARED, b"map", &vec![n; 500_000], None, now).unwrap();
         while let Some(frame) = world.nodes[0].poll_stream(to) {
             let from = world.origin(0);
             world.nodes[1].handle_frame(from, &frame, now).unwrap();

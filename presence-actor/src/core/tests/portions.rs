@@ -8,7 +8,6 @@ use proptest::prelude::*;
 
 use super::convergence::{Step, assert_same_view, cases, perform, step};
 use super::world::World;
-use crate::core::State;
 use crate::core::peer::Peer;
 use crate::limits::Limits;
 use crate::portions::Portions;
@@ -139,7 +138,7 @@ fn check(nodes: usize, limits: &Limits, turns: &[Turn]) {
     introduce_all(&mut world);
     world.settle();
     world.check_invariants();
-    let digests: Vec<u64> = world.nodes.iter().map(State::digest).collect();
+    let digests: Vec<u64> = world.nodes.iter().map(|node| node.digest()).collect();
     assert!(digests.windows(2).all(|pair| pair[0] == pair[1]), "{digests:?}");
     assert_same_view(&world);
 }

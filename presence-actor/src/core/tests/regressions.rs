@@ -36,7 +36,7 @@ fn until_served(world: &mut World, joiner: usize) {
         world.transmit(joiner, usize::MAX);
         while world.deliver(joiner, 0, false) {}
         if world.nodes[0].peers[&origin].link.serving.is_some() {
-            world.nodes[0].limits = Limits::default(); // from here on it keeps what it writes
+            world.nodes[0].replica.limits = Limits::default(); // from here on it keeps what it writes
             return;
         }
         world.transmit(0, usize::MAX);
@@ -78,7 +78,7 @@ fn who_has_removed_an_uncovered_row_serves_nobody_who_has_it() {
     while world.deliver(0, 1, false) {}
     assert!(world.smembers(1, "lobby").contains(&"late".to_owned()));
     let (me, from) = (world.nodes[joiner].me, world.origin(joiner));
-    world.nodes[joiner].origins.get_mut(me).log.clear();
+    world.nodes[joiner].replica.origins.get_mut(me).log.clear();
     world.link(1, joiner);
     world.nodes[1].request_snapshot(from);
     world.transmit(1, usize::MAX);
@@ -139,7 +139,7 @@ fn an_expiry_that_a_snapshot_brought_before_its_operation_is_stored_once() {
     world.cut(1, joiner);
     until_served(&mut world, joiner);
     let now = world.now;
-    world.nodes[0].expire(b"lobby", 1_000, now).unwrap();
+    world.nodes[0].replica.expire(b"lobby", 1_000, now).unwrap();
     world.transmit(0, usize::MAX);
     while world.deliver(0, joiner, true) {}
     world.work();
@@ -175,7 +175,7 @@ impl WallClock for Hand {
 fn an_expired_key_stays_hidden_while_its_removal_is_awaited() {
     let mut world = World::new(2);
     let now = world.now;
-    world.nodes[0].set(Owner::SHARED, b"k", b"v", Some(5), now).unwrap();
+    world.nodes[0].replica.set(Owner::SHARED, b"k", b"v", Some(5), now).unwrap();
     world.flush();
     let state = world.nodes.pop().unwrap(); // node 1 goes on alone
     let clock = Arc::new(Hand(AtomicU64::new(now.0)));
@@ -273,7 +273,7 @@ fn a_key_that_became_empty_by_two_removals_does_not_leave_its_deadline_to_the_ne
     world.sadd(0, "lobby", "alice");
     world.sadd(1, "lobby", "bob");
     let now = world.now;
-    world.nodes[0].expire(b"lobby", 100, now).unwrap();
+    world.nodes[0].replica.expire(b"lobby", 100, now).unwrap();
     world.settle();
     world.srem(0, "lobby", "alice");
     world.srem(1, "lobby", "bob");
@@ -291,8 +291,8 @@ fn a_key_that_became_empty_by_two_removals_does_not_leave_its_deadline_to_the_ne
 fn a_reincarnated_owner_keeps_its_deadlines() {
     let mut world = World::new(2);
     let now = world.now;
-    world.nodes[0].set(Owner::NODE, b"k", b"v", None, now).unwrap();
-    world.nodes[0].expire(b"k", 100, now).unwrap();
+    world.nodes[0].replica.set(Owner::NODE, b"k", b"v", None, now).unwrap();
+    world.nodes[0].replica.expire(b"k", 100, now).unwrap();
     world.members[0] = member(0, 2);
     let me = world.members[0].clone();
     world.nodes[0].handle_reincarnated(&me, now);
@@ -358,7 +358,7 @@ fn no_operation_outgrows_a_frame() {
     let now = world.now;
     for n in 0..2_000_u32 {
         let field = [n.to_le_bytes().as_slice(), &[b'f'; 4_000]].concat();
-        world.nodes[0].hincrby(Owner::SHARED, b"h", &field, 1, now).unwrap();
+        world.nodes[0].replica.hincrby(Owner::SHARED, b"h", &field, 1, now).unwrap();
     }
     world.flush();
     world.del(1, "h");
@@ -373,7 +373,7 @@ fn overdue_keys_of_an_absent_node_are_looked_at_once_and_not_at_every_tick() {
     let mut world = World::new(2);
     let now = world.now;
     for n in 0..50_000 {
-        world.nodes[0].set(Owner::SHARED, format!("k{n}").as_bytes(), b"v", Some(1), now).unwrap();
+        world.nodes[0].replica.set(Owner::SHARED, format!("k{n}").as_bytes(), b"v", Some(1), now).unwrap();
     }
     world.flush();
     world.down(0);
@@ -457,7 +457,7 @@ fn a_deadline_without_data_goes_nowhere_before_its_data() {
     world.isolate(2);
     let now = world.now;
     for key in &keys {
-        world.nodes[1].expire(key.as_bytes(), 100, now).unwrap();
+        world.nodes[1].replica.expire(key.as_bytes(), 100, now).unwrap();
         world.del(2, key);
     }
     world.link(0, 2);
@@ -580,7 +580,7 @@ fn a_snapshot_chunk_fits_a_frame() {
     (0..5).for_each(|node| world.isolate(node));
     let (big, now) = (vec![b'v'; 1 << 20], world.now);
     for node in 0..5 {
-        world.nodes[node].set(Owner::SHARED, b"k", &big, None, now).unwrap();
+        world.nodes[node].replica.set(Owner::SHARED, b"k", &big, None, now).unwrap();
     }
     for a in 0..5 {
         (0..a).for_each(|b| world.link(a, b));
@@ -635,13 +635,13 @@ fn until_merging(world: &mut World, node: usize, server: usize) {
 /// Writes rows of all kinds under keys of their own.
 fn write_all_kinds(world: &mut World, node: usize) {
     let (now, state) = (world.now, &mut world.nodes[node]);
-    state.sadd(Owner::SHARED, b"set", &[b"x", b"y"], now).unwrap();
-    state.expire(b"set", 1_000, now).unwrap();
-    state.set(Owner::SHARED, b"string", b"v", Some(1_000), now).unwrap();
-    state.incrby(Owner::SHARED, b"count", 5, now).unwrap();
-    state.hset(Owner::SHARED, b"hash", &[b"f", b"1"], now).unwrap();
-    state.hincrby(Owner::SHARED, b"hash", b"n", 5, now).unwrap();
-    state.push(Owner::SHARED, End::Right, b"list", &[b"a", b"b"], now).unwrap();
+    state.replica.sadd(Owner::SHARED, b"set", &[b"x", b"y"], now).unwrap();
+    state.replica.expire(b"set", 1_000, now).unwrap();
+    state.replica.set(Owner::SHARED, b"string", b"v", Some(1_000), now).unwrap();
+    state.replica.incrby(Owner::SHARED, b"count", 5, now).unwrap();
+    state.replica.hset(Owner::SHARED, b"hash", &[b"f", b"1"], now).unwrap();
+    state.replica.hincrby(Owner::SHARED, b"hash", b"n", 5, now).unwrap();
+    state.replica.push(Owner::SHARED, End::Right, b"list", &[b"a", b"b"], now).unwrap();
 }
 
 /// Node 1 merges a snapshot of node 0, which knows that node 2 has written rows of all kinds and removed them. What
@@ -755,7 +755,7 @@ fn an_owned_list_is_dropped_in_slices() {
     let now = world.now;
     for n in 0..30_u8 {
         let owner = if n % 2 == 0 { Owner::NODE } else { Owner::SHARED };
-        world.nodes[0].push(owner, End::Right, b"l", &[&[n]], now).unwrap();
+        world.nodes[0].replica.push(owner, End::Right, b"l", &[&[n]], now).unwrap();
     }
     world.flush();
     world.gone_at(1, 0);
@@ -827,7 +827,7 @@ fn a_clock_that_is_set_ahead_again_and_again_gives_up_nobody() {
 fn what_expired_before_its_home_was_ready_is_removed_by_it() {
     let mut world = forgetful_in(2, SMALL);
     for key in 0..20 {
-        world.nodes[1].set(Owner::SHARED, format!("k{key}").as_bytes(), b"v", Some(100), world.now).unwrap();
+        world.nodes[1].replica.set(Owner::SHARED, format!("k{key}").as_bytes(), b"v", Some(100), world.now).unwrap();
     }
     world.settle();
     world.isolate(1);

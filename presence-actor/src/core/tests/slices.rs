@@ -125,15 +125,15 @@ fn a_walk_one_piece_at_a_time_meets_what_a_walk_at_once_meets() {
     (0..3).for_each(|node| world.isolate(node));
     for node in 0..3 {
         let (now, state) = (world.now, &mut world.nodes[node]);
-        state.set(Owner::SHARED, b"string", node.to_string().as_bytes(), None, now).unwrap();
-        state.hset(Owner::SHARED, b"hash", &[b"f", b"1", b"g", b"2"], now).unwrap();
-        state.push(Owner::SHARED, End::Right, b"list", &[b"a", b"b"], now).unwrap();
-        state.sadd(Owner::SHARED, b"set", &[b"x", b"y"], now).unwrap();
-        state.expire(b"set", 100, now).unwrap();
+        state.replica.set(Owner::SHARED, b"string", node.to_string().as_bytes(), None, now).unwrap();
+        state.replica.hset(Owner::SHARED, b"hash", &[b"f", b"1", b"g", b"2"], now).unwrap();
+        state.replica.push(Owner::SHARED, End::Right, b"list", &[b"a", b"b"], now).unwrap();
+        state.replica.sadd(Owner::SHARED, b"set", &[b"x", b"y"], now).unwrap();
+        state.replica.expire(b"set", 100, now).unwrap();
         match node {
-            0 => drop(state.sadd(Owner::SHARED, b"mixed", &[b"x"], now)),
-            1 => drop(state.hset(Owner::SHARED, b"mixed", &[b"f", b"1"], now)),
-            _ => drop(state.push(Owner::SHARED, End::Right, b"mixed", &[b"a"], now)),
+            0 => drop(state.replica.sadd(Owner::SHARED, b"mixed", &[b"x"], now)),
+            1 => drop(state.replica.hset(Owner::SHARED, b"mixed", &[b"f", b"1"], now)),
+            _ => drop(state.replica.push(Owner::SHARED, End::Right, b"mixed", &[b"a"], now)),
         }
     }
     for (a, b) in [(0, 1), (1, 2), (0, 2)] {

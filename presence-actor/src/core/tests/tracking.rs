@@ -25,7 +25,8 @@ use crate::track::{PresenceDiffs, Tracked, Tracking};
 
 fn track(world: &mut World, node: usize, owner: Owner, key: &str, meta: &str) -> PresenceRef {
     let (row_key, now) = (rows::key_of(b"room"), world.now);
-    let (reference, _) = world.nodes[node].track(owner, &row_key, key.as_bytes(), meta.as_bytes(), now).unwrap();
+    let (reference, _) =
+        world.nodes[node].replica.track(owner, &row_key, key.as_bytes(), meta.as_bytes(), now).unwrap();
     reference
 }
 
@@ -65,7 +66,7 @@ fn words(joins: &str, leaves: &str) -> (String, String) {
 #[test]
 fn several_sessions_under_one_key_come_and_go_one_by_one() {
     let mut world = World::new(2);
-    let session = world.nodes[1].open_session();
+    let session = world.nodes[1].replica.open_session();
     let phone = track(&mut world, 0, Owner::NODE, "alice", "phone");
     let web = track(&mut world, 1, session, "alice", "web");
     assert_ne!(phone, web);
@@ -281,7 +282,7 @@ fn a_topic_that_is_too_long_is_refused_by_its_own_length() {
     let mut node = State::local(Limits::default(), 1);
     let (longest, now) = (4096 - rows::KEY_PREFIX.len(), WallMs(0));
     let mut track =
-        |bytes: usize| node.track(Owner::NODE, &rows::key_of(&vec![b't'; bytes]), b"k", b"m", now).map(drop);
+        |bytes: usize| node.replica.track(Owner::NODE, &rows::key_of(&vec![b't'; bytes]), b"k", b"m", now).map(drop);
     assert_eq!(track(longest), Ok(()));
     let (what, bytes, name) = ("topic", longest + 1, "max_key_bytes");
     assert_eq!(track(longest + 1), Err(Error::TooLarge { what, bytes, limit: longest, name }));

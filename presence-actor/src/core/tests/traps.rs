@@ -118,10 +118,10 @@ fn a_set_and_an_unseen_increment_add_up() {
 #[test]
 fn an_extension_that_had_not_seen_the_expiry_survives() {
     let mut world = World::new(2);
-    world.nodes[0].set(Owner::SHARED, b"k", b"v", Some(1), world.now).unwrap();
+    world.nodes[0].replica.set(Owner::SHARED, b"k", b"v", Some(1), world.now).unwrap();
     world.flush();
     world.cut(0, 1);
-    assert!(world.nodes[1].expire(b"k", 100, world.now).unwrap());
+    assert!(world.nodes[1].replica.expire(b"k", 100, world.now).unwrap());
     world.pass(1_000);
     assert_eq!(world.get(0, "k"), None, "hidden at the deadline");
     world.link(0, 1);
@@ -134,7 +134,7 @@ fn an_extension_that_had_not_seen_the_expiry_survives() {
 fn a_write_that_had_not_seen_the_expiry_survives() {
     let mut world = World::new(2);
     world.sadd(0, "lobby", "alice");
-    world.nodes[0].expire(b"lobby", 1, world.now).unwrap();
+    world.nodes[0].replica.expire(b"lobby", 1, world.now).unwrap();
     world.flush();
     world.cut(0, 1);
     world.sadd(1, "lobby", "bob");
@@ -149,7 +149,7 @@ fn a_write_that_had_not_seen_the_expiry_survives() {
 #[test]
 fn a_key_is_removed_by_its_home_when_the_origin_of_its_deadline_is_gone() {
     let mut world = World::new(3);
-    world.nodes[0].set(Owner::SHARED, b"k", b"v", Some(5), world.now).unwrap();
+    world.nodes[0].replica.set(Owner::SHARED, b"k", b"v", Some(5), world.now).unwrap();
     world.flush();
     world.down(0);
     world.gone_at(1, 0);
@@ -225,8 +225,8 @@ fn what_is_gone_for_a_peer_is_so_for_the_membership_of_a_node_that_never_met_it(
 fn rows_of_an_owner_that_was_given_up_meanwhile_stay_out_of_a_snapshot() {
     let mut world = World::new(2);
     world.sadd_as(Owner::NODE, 0, "lobby", "alice");
-    world.nodes[0].hset(Owner::NODE, b"at", &[b"alice", b"7"], world.now).unwrap();
-    world.nodes[0].incrby(Owner::NODE, b"online", 3, world.now).unwrap();
+    world.nodes[0].replica.hset(Owner::NODE, b"at", &[b"alice", b"7"], world.now).unwrap();
+    world.nodes[0].replica.incrby(Owner::NODE, b"online", 3, world.now).unwrap();
     world.sadd(0, "lobby", "bob");
     world.rest();
     let joiner = world.add_knowing(member(2, 1), Limits::default(), &[1]);
@@ -245,10 +245,10 @@ fn rows_of_an_owner_that_was_given_up_meanwhile_stay_out_of_a_snapshot() {
 #[test]
 fn what_was_deleted_of_a_contribution_is_not_asserted_again() {
     let mut world = World::new(2);
-    world.nodes[0].incrby(Owner::NODE, b"online", 3, world.now).unwrap();
+    world.nodes[0].replica.incrby(Owner::NODE, b"online", 3, world.now).unwrap();
     world.settle();
     world.del(1, "online");
-    world.nodes[0].incrby(Owner::NODE, b"online", 2, world.now).unwrap();
+    world.nodes[0].replica.incrby(Owner::NODE, b"online", 2, world.now).unwrap();
     world.settle();
     assert_eq!(world.everywhere("online").as_deref(), Some("2"));
     world.down(0);
@@ -287,8 +287,8 @@ fn an_owners_rows_are_hidden_when_it_is_down_shown_on_return_and_dropped_when_it
 fn a_node_that_was_given_up_asserts_what_it_owns_again_and_loses_nothing_it_wrote() {
     let mut world = World::new(2);
     world.sadd_as(Owner::NODE, 0, "lobby", "alice");
-    world.nodes[0].hset(Owner::NODE, b"at", &[b"alice", b"7"], world.now).unwrap();
-    world.nodes[0].incrby(Owner::NODE, b"online", 3, world.now).unwrap();
+    world.nodes[0].replica.hset(Owner::NODE, b"at", &[b"alice", b"7"], world.now).unwrap();
+    world.nodes[0].replica.incrby(Owner::NODE, b"online", 3, world.now).unwrap();
     world.flush();
     world.down(0);
     world.gone_at(1, 0);
@@ -387,7 +387,7 @@ fn a_late_joiner_gets_an_exact_copy_in_chunks() {
     let mut world = World::new(2);
     for n in 0..5_000 {
         world.sadd(0, &format!("set{}", n % 7), &n.to_string());
-        world.nodes[1].hset(Owner::SHARED, b"h", &[n.to_string().as_bytes(), b"v"], world.now).unwrap();
+        world.nodes[1].replica.hset(Owner::SHARED, b"h", &[n.to_string().as_bytes(), b"v"], world.now).unwrap();
     }
     (0..2_000).step_by(3).for_each(|n| {
         let _ = world.srem(0, &format!("set{}", n % 7), &n.to_string());

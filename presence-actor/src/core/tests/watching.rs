@@ -38,7 +38,7 @@ struct Ear {
 
 impl Ear {
     fn at(state: &mut State, selector: Selector, now: WallMs) -> Self {
-        let (id, mailbox) = state.watch(&selector, now).unwrap();
+        let (id, mailbox) = state.replica.watch(&selector, now).unwrap();
         Self { selector, id, mailbox }
     }
 
@@ -96,78 +96,78 @@ type Do = fn(&mut State, WallMs);
 
 /// What is there, what is done, and what both nodes' watchers hear of that.
 const TABLE: &[(&str, Do, Do, &[&str])] = &[
-    ("SET", |_, _| {}, |s, n| s.set(SHARED, b"k", b"v", None, n).unwrap(), &["Set ->v by n0"]),
+    ("SET", |_, _| {}, |s, n| s.replica.set(SHARED, b"k", b"v", None, n).unwrap(), &["Set ->v by n0"]),
     (
         "SET of the same value",
-        |s, n| s.set(SHARED, b"k", b"v", None, n).unwrap(),
-        |s, n| s.set(SHARED, b"k", b"v", None, n).unwrap(),
+        |s, n| s.replica.set(SHARED, b"k", b"v", None, n).unwrap(),
+        |s, n| s.replica.set(SHARED, b"k", b"v", None, n).unwrap(),
         &[],
     ),
     (
         "SETEX",
-        |s, n| s.set(SHARED, b"k", b"v", None, n).unwrap(),
-        |s, n| s.set(SHARED, b"k", b"w", Some(1_000_000), n).unwrap(),
+        |s, n| s.replica.set(SHARED, b"k", b"v", None, n).unwrap(),
+        |s, n| s.replica.set(SHARED, b"k", b"w", Some(1_000_000), n).unwrap(),
         &["Set v>w by n0", "Deadline ->2000 by n0"],
     ),
     (
         "SET over a deadline",
-        |s, n| s.set(SHARED, b"k", b"v", Some(1_000_000), n).unwrap(),
-        |s, n| s.set(SHARED, b"k", b"w", None, n).unwrap(),
+        |s, n| s.replica.set(SHARED, b"k", b"v", Some(1_000_000), n).unwrap(),
+        |s, n| s.replica.set(SHARED, b"k", b"w", None, n).unwrap(),
         &["Set v>w by n0", "Deadline 2000>- by n0"],
     ),
     (
         "SET over a hash",
         |s, n| {
-            s.hset(SHARED, b"k", &[b"f", b"1", b"g", b"2"], n).unwrap();
+            s.replica.hset(SHARED, b"k", &[b"f", b"1", b"g", b"2"], n).unwrap();
         },
-        |s, n| s.set(SHARED, b"k", b"v", None, n).unwrap(),
+        |s, n| s.replica.set(SHARED, b"k", b"v", None, n).unwrap(),
         &["Removed f 1>- by n0", "Removed g 2>- by n0", "Set ->v by n0"],
     ),
     (
         "SETEX over a hash with a deadline",
         |s, n| {
-            s.hincrbyex(SHARED, b"k", b"f", 1, 1_000_000, n).unwrap();
+            s.replica.hincrbyex(SHARED, b"k", b"f", 1, 1_000_000, n).unwrap();
         },
-        |s, n| s.set(SHARED, b"k", b"v", Some(1_000_000), n).unwrap(),
+        |s, n| s.replica.set(SHARED, b"k", b"v", Some(1_000_000), n).unwrap(),
         &["Removed f 1>- by n0", "Set ->v by n0", "Deadline ->2000 by n0"],
     ),
     (
         "INCRBY",
         |s, n| {
-            s.incrby(SHARED, b"k", 5, n).unwrap();
+            s.replica.incrby(SHARED, b"k", 5, n).unwrap();
         },
         |s, n| {
-            s.incrby(SHARED, b"k", 2, n).unwrap();
+            s.replica.incrby(SHARED, b"k", 2, n).unwrap();
         },
         &["Set 5>7 by n0"],
     ),
     (
         "SADD",
         |s, n| {
-            s.sadd(SHARED, b"k", &[b"a"], n).unwrap();
+            s.replica.sadd(SHARED, b"k", &[b"a"], n).unwrap();
         },
         |s, n| {
-            s.sadd(SHARED, b"k", &[b"c", b"a", b"b"], n).unwrap();
+            s.replica.sadd(SHARED, b"k", &[b"c", b"a", b"b"], n).unwrap();
         },
         &["Added b by n0", "Added c by n0"],
     ),
     (
         "SREM",
         |s, n| {
-            s.sadd(SHARED, b"k", &[b"a", b"b"], n).unwrap();
+            s.replica.sadd(SHARED, b"k", &[b"a", b"b"], n).unwrap();
         },
         |s, n| {
-            s.srem(b"k", &[b"a", b"x"], n).unwrap();
+            s.replica.srem(b"k", &[b"a", b"x"], n).unwrap();
         },
         &["Removed a by n0"],
     ),
     (
         "HSET",
         |s, n| {
-            s.hset(SHARED, b"k", &[b"f", b"1", b"g", b"1"], n).unwrap();
+            s.replica.hset(SHARED, b"k", &[b"f", b"1", b"g", b"1"], n).unwrap();
         },
         |s, n| {
-            s.hset(SHARED, b"k", &[b"f", b"2", b"g", b"1", b"h", b"3"], n).unwrap();
+            s.replica.hset(SHARED, b"k", &[b"f", b"2", b"g", b"1", b"h", b"3"], n).unwrap();
         },
         &["Set f 1>2 by n0", "Set h ->3 by n0"],
     ),
@@ -175,59 +175,59 @@ const TABLE: &[(&str, Do, Do, &[&str])] = &[
         "HINCRBYEX",
         |_, _| {},
         |s, n| {
-            s.hincrbyex(SHARED, b"k", b"f", 3, 1_000_000, n).unwrap();
+            s.replica.hincrbyex(SHARED, b"k", b"f", 3, 1_000_000, n).unwrap();
         },
         &["Set f ->3 by n0", "Deadline ->2000 by n0"],
     ),
     (
         "HDEL of the last field",
         |s, n| {
-            s.hincrbyex(SHARED, b"k", b"f", 3, 1_000_000, n).unwrap();
+            s.replica.hincrbyex(SHARED, b"k", b"f", 3, 1_000_000, n).unwrap();
         },
         |s, n| {
-            s.hdel(b"k", &[b"f"], n).unwrap();
+            s.replica.hdel(b"k", &[b"f"], n).unwrap();
         },
         &["Removed f 3>- by n0"],
     ),
     (
         "RPUSH and LPUSH",
         |s, n| {
-            s.push(SHARED, End::Right, b"k", &[b"m"], n).unwrap();
+            s.replica.push(SHARED, End::Right, b"k", &[b"m"], n).unwrap();
         },
         |s, n| {
-            s.push(SHARED, End::Right, b"k", &[b"x", b"y"], n).unwrap();
-            s.push(SHARED, End::Left, b"k", &[b"a"], n).unwrap();
+            s.replica.push(SHARED, End::Right, b"k", &[b"x", b"y"], n).unwrap();
+            s.replica.push(SHARED, End::Left, b"k", &[b"a"], n).unwrap();
         },
         &["Pushed ->x by n0", "Pushed ->y by n0", "Pushed ->a by n0"],
     ),
     (
         "LPOP",
         |s, n| {
-            s.push(SHARED, End::Right, b"k", &[b"x", b"y"], n).unwrap();
+            s.replica.push(SHARED, End::Right, b"k", &[b"x", b"y"], n).unwrap();
         },
         |s, n| {
-            s.pop(End::Left, b"k", |_| None, n).unwrap();
+            s.replica.pop(End::Left, b"k", None, n).unwrap();
         },
         &["Removed x>- by n0"],
     ),
     (
         "DEL",
         |s, n| {
-            s.sadd(SHARED, b"k", &[b"a", b"b"], n).unwrap();
+            s.replica.sadd(SHARED, b"k", &[b"a", b"b"], n).unwrap();
         },
         |s, n| {
-            s.del(&[b"k"], n).unwrap();
+            s.replica.del(&[b"k"], n).unwrap();
         },
         &["Removed a by n0", "Removed b by n0"],
     ),
     (
         "EXPIRE and PERSIST",
         |s, n| {
-            s.sadd(SHARED, b"k", &[b"a"], n).unwrap();
+            s.replica.sadd(SHARED, b"k", &[b"a"], n).unwrap();
         },
         |s, n| {
-            s.expire(b"k", 1_000_000, n).unwrap();
-            s.persist(b"k", n).unwrap();
+            s.replica.expire(b"k", 1_000_000, n).unwrap();
+            s.replica.persist(b"k", n).unwrap();
         },
         &["Deadline ->2000 by n0", "Deadline 2000>- by n0"],
     ),
@@ -235,14 +235,14 @@ const TABLE: &[(&str, Do, Do, &[&str])] = &[
         "the end of a session",
         |s, n| {
             let session = Owner::session(0);
-            s.sadd(session, b"k", &[b"a"], n).unwrap();
-            s.sadd(session, b"k", &[b"b"], n).unwrap();
-            s.sadd(SHARED, b"k", &[b"b"], n).unwrap();
+            s.replica.sadd(session, b"k", &[b"a"], n).unwrap();
+            s.replica.sadd(session, b"k", &[b"b"], n).unwrap();
+            s.replica.sadd(SHARED, b"k", &[b"b"], n).unwrap();
         },
         |s, n| s.end_session(Owner::session(0), n),
         &["Removed a by n0"],
     ),
-    ("another key", |_, _| {}, |s, n| s.set(SHARED, b"kk", b"v", None, n).unwrap(), &[]),
+    ("another key", |_, _| {}, |s, n| s.replica.set(SHARED, b"kk", b"v", None, n).unwrap(), &[]),
 ];
 
 #[test]
@@ -285,7 +285,7 @@ fn rows_of_a_node_that_falls_silent_go_and_come_back_and_go_for_good_once() {
 fn an_expiry_is_told_when_it_is_seen_and_once_whoever_removes_the_key() {
     let mut world = World::new(2);
     world.sadd(0, "k", "a");
-    world.nodes[0].expire(b"k", 1, world.now).unwrap();
+    world.nodes[0].replica.expire(b"k", 1, world.now).unwrap();
     world.flush();
     let ears = [0, 1].map(|node| Ear::on_key(&mut world, node, "k"));
     world.cut(0, 1);
@@ -302,7 +302,7 @@ fn an_expiry_is_told_when_it_is_seen_and_once_whoever_removes_the_key() {
 #[test]
 fn a_write_after_the_deadline_is_told_after_the_expiry_and_does_not_take_its_blame() {
     let mut world = World::new(1);
-    world.nodes[0].set(SHARED, b"k", b"old", Some(1), world.now).unwrap();
+    world.nodes[0].replica.set(SHARED, b"k", b"old", Some(1), world.now).unwrap();
     let ear = Ear::on_key(&mut world, 0, "k");
     world.now = world.now.plus_ms(1_000); // and nothing has looked at the clock
     world.set(0, "k", "new");
@@ -314,10 +314,10 @@ fn an_extension_that_comes_late_shows_the_key_again() {
     let mut world = World::new(2);
     world.sadd(0, "k", "a");
     world.sadd(0, "k", "b");
-    world.nodes[0].expire(b"k", 1, world.now).unwrap();
+    world.nodes[0].replica.expire(b"k", 1, world.now).unwrap();
     world.flush();
     let ear = Ear::on_key(&mut world, 1, "k");
-    world.nodes[0].expire(b"k", 1_000_000, world.now).unwrap(); // and node 1 does not hear of it in time
+    world.nodes[0].replica.expire(b"k", 1_000_000, world.now).unwrap(); // and node 1 does not hear of it in time
     world.pass(1_000);
     assert_eq!(ear.hears(), ["Expired a", "Expired b"]);
     world.flush();
@@ -333,7 +333,7 @@ fn a_deadline_that_is_set_in_the_past_expires_the_whole_key() {
     world.sadd(0, "k", "a");
     world.flush();
     let ear = Ear::on_key(&mut world, 1, "k");
-    world.nodes[0].expire(b"k", 1, world.now).unwrap();
+    world.nodes[0].replica.expire(b"k", 1, world.now).unwrap();
     world.now = world.now.plus_ms(2_000);
     world.flush();
     assert_eq!(ear.hears()[0], "Expired a");
@@ -343,7 +343,7 @@ fn a_deadline_that_is_set_in_the_past_expires_the_whole_key() {
 #[test]
 fn who_begins_to_watch_is_not_told_of_what_it_did_not_see() {
     let mut world = World::new(1);
-    world.nodes[0].set(SHARED, b"k", b"v", Some(1), world.now).unwrap();
+    world.nodes[0].replica.set(SHARED, b"k", b"v", Some(1), world.now).unwrap();
     world.now = world.now.plus_ms(1_000);
     let ear = Ear::on_key(&mut world, 0, "k");
     world.work();
@@ -353,7 +353,7 @@ fn who_begins_to_watch_is_not_told_of_what_it_did_not_see() {
 #[test]
 fn a_key_that_began_anew_after_an_expiry_that_another_was_to_remove_is_watched_as_any() {
     let mut world = World::new(2);
-    world.nodes[1].set(SHARED, b"k", b"v", Some(1), world.now).unwrap();
+    world.nodes[1].replica.set(SHARED, b"k", b"v", Some(1), world.now).unwrap();
     world.flush();
     world.cut(0, 1);
     world.pass(1_000);
@@ -393,7 +393,7 @@ fn a_prefix_covers_what_begins_with_it_and_an_ended_watch_hears_nothing() {
     let all = Ear::at(&mut world.nodes[0], prefix(""), now);
     let ended = Ear::at(&mut world.nodes[0], prefix("room:"), now);
     assert_eq!(world.nodes[0].stats().watches, 3);
-    world.nodes[0].unwatch(&ended.selector, ended.id);
+    world.nodes[0].replica.unwatch(&ended.selector, ended.id);
     for key in ["room:1", "room", "room:", "lobby"] {
         world.sadd(0, key, "x");
     }
@@ -401,8 +401,8 @@ fn a_prefix_covers_what_begins_with_it_and_an_ended_watch_hears_nothing() {
     assert_eq!(keys(&rooms), ["room:1", "room:"]);
     assert_eq!(keys(&all), ["room:1", "room", "room:", "lobby"]);
     assert!(ended.hears().is_empty());
-    world.nodes[0].unwatch(&rooms.selector, rooms.id);
-    world.nodes[0].unwatch(&all.selector, all.id);
+    world.nodes[0].replica.unwatch(&rooms.selector, rooms.id);
+    world.nodes[0].replica.unwatch(&all.selector, all.id);
     assert_eq!(world.nodes[0].stats().watches, 0);
 }
 
@@ -421,7 +421,7 @@ fn a_slow_watcher_is_told_what_it_missed_and_starts_anew_from_what_is_there() {
     assert_eq!(ear.events()[0], WatchEvent::Gap { missed: 1 });
     assert_eq!(world.nodes[0].stats().changes_missed, 1);
     world.sadd(0, "k", "f");
-    let now = world.nodes[0].watched_now(&ear.selector, &ear.mailbox, world.now).unwrap();
+    let now = world.nodes[0].replica.watched_now(&ear.selector, &ear.mailbox, world.now).unwrap();
     assert_eq!(now.len(), 6);
     world.sadd(0, "k", "g");
     assert_eq!(ear.hears(), ["Added g by n0"], "and what it already has is not told again");
@@ -432,16 +432,16 @@ fn the_caps_hold_at_the_cap_and_refuse_one_past_it() {
     let limits = Limits { max_watches: 1, max_key_bytes: 2, ..Limits::default() };
     let mut state = State::local(limits, 0);
     let key = |name: &[u8]| Selector::Key(name.into());
-    let too_long = state.watch(&key(b"abc"), WallMs(0));
+    let too_long = state.replica.watch(&key(b"abc"), WallMs(0));
     assert!(matches!(too_long, Err(Error::TooLarge { name: "max_key_bytes", .. })));
-    let (id, mailbox) = state.watch(&key(b"ab"), WallMs(0)).unwrap();
-    let past = state.watch(&key(b"a"), WallMs(0));
+    let (id, mailbox) = state.replica.watch(&key(b"ab"), WallMs(0)).unwrap();
+    let past = state.replica.watch(&key(b"a"), WallMs(0));
     assert!(matches!(past, Err(Error::TooMany { name: "max_watches", .. })));
-    state.unwatch(&key(b"ab"), id);
-    assert!(state.watch(&Selector::Prefix(b"ab"[..].into()), WallMs(0)).is_ok());
+    state.replica.unwatch(&key(b"ab"), id);
+    assert!(state.replica.watch(&Selector::Prefix(b"ab"[..].into()), WallMs(0)).is_ok());
     state.close();
-    assert!(matches!(state.watch(&key(b"a"), WallMs(0)), Err(Error::Closed)));
-    assert!(matches!(state.watched_now(&key(b"ab"), &mailbox, WallMs(0)), Err(Error::Closed)));
+    assert!(matches!(state.replica.watch(&key(b"a"), WallMs(0)), Err(Error::Closed)));
+    assert!(matches!(state.replica.watched_now(&key(b"ab"), &mailbox, WallMs(0)), Err(Error::Closed)));
 }
 
 /// Keys as a watcher knows them from changes alone.
@@ -596,7 +596,7 @@ fn listen(world: &mut World, node: usize, ears: &mut Vec<(usize, Ear, Copy)>) {
         let now = world.now;
         let ear = Ear::at(&mut world.nodes[node], selector, now);
         let mut copy = Copy::default();
-        let there = world.nodes[node].watched_now(&ear.selector, &ear.mailbox, now).unwrap();
+        let there = world.nodes[node].replica.watched_now(&ear.selector, &ear.mailbox, now).unwrap();
         for change in &there {
             copy.replay(change);
         }
@@ -682,16 +682,16 @@ async fn without_an_actor_a_watch_hears_of_an_expiry_though_nobody_writes() {
 fn a_key_that_stays_is_never_empty_in_between() {
     let (now, later) = (WallMs(1_000_000), 1_000);
     let mut state = State::local(Limits::default(), 0);
-    state.hset(Owner::SHARED, b"k", &[b"f", b"1"], now).unwrap();
-    state.expire(b"k", later, now).unwrap();
+    state.replica.hset(Owner::SHARED, b"k", &[b"f", b"1"], now).unwrap();
+    state.replica.expire(b"k", later, now).unwrap();
     let key = Blob::from(&b"k"[..]);
     let entry = state.keyspace.keys.get(&key);
     let mut before = Before::new(entry, &state.origins);
     for field in [&b"f"[..], b"g"] {
         before.note(Spot::Field(field.into()), entry, &state.origins);
     }
-    state.hset(Owner::SHARED, b"k", &[b"g", b"2"], now).unwrap();
-    state.hdel(b"k", &[b"f"], now).unwrap();
+    state.replica.hset(Owner::SHARED, b"k", &[b"g", b"2"], now).unwrap();
+    state.replica.hdel(b"k", &[b"f"], now).unwrap();
     let changes = before.changes(&key, state.keyspace.keys.get(&key), false, None, &state.origins);
     let kinds: Vec<_> = changes.iter().map(|change| (change.kind, change.field.as_deref())).collect();
     assert_eq!(kinds, [(ChangeKind::Set, Some(&b"g"[..])), (ChangeKind::Removed, Some(&b"f"[..]))]);

@@ -256,7 +256,7 @@ impl World {
             self.pass(ROUND_MS);
             (0..self.nodes.len()).for_each(|node| self.gossip(node));
             self.flush();
-            let after: Vec<u64> = self.nodes.iter().map(State::digest).collect();
+            let after: Vec<u64> = self.nodes.iter().map(|node| node.digest()).collect();
             quiet = if after == before { quiet + 1 } else { 0 };
             before = after;
             if quiet > 4 * self.nodes.len() {
@@ -280,7 +280,7 @@ impl World {
         for _ in 0..=span.as_secs() / 60 {
             self.now = self.now.plus_ms(60_000);
             for node in 0..self.nodes.len() {
-                self.nodes[node].life.pass(Duration::from_mins(1));
+                self.nodes[node].replica.life.pass(Duration::from_mins(1));
                 self.gossip(node);
             }
             self.flush();
@@ -305,7 +305,7 @@ impl World {
     }
 
     pub(super) fn sadd_as(&mut self, owner: Owner, node: usize, key: &str, member: &str) -> usize {
-        self.nodes[node].sadd(owner, key.as_bytes(), &[member.as_bytes()], self.now).unwrap()
+        self.nodes[node].replica.sadd(owner, key.as_bytes(), &[member.as_bytes()], self.now).unwrap()
     }
 
     /// Adds that many members, named by their numbers.
@@ -316,7 +316,7 @@ impl World {
     }
 
     pub(super) fn srem(&mut self, node: usize, key: &str, member: &str) -> usize {
-        self.nodes[node].srem(key.as_bytes(), &[member.as_bytes()], self.now).unwrap()
+        self.nodes[node].replica.srem(key.as_bytes(), &[member.as_bytes()], self.now).unwrap()
     }
 
     /// Subscribes a node to a topic.
@@ -327,15 +327,15 @@ impl World {
     }
 
     pub(super) fn set(&mut self, node: usize, key: &str, value: &str) {
-        self.nodes[node].set(Owner::SHARED, key.as_bytes(), value.as_bytes(), None, self.now).unwrap();
+        self.nodes[node].replica.set(Owner::SHARED, key.as_bytes(), value.as_bytes(), None, self.now).unwrap();
     }
 
     pub(super) fn incrby(&mut self, node: usize, key: &str, by: i64) -> i64 {
-        self.nodes[node].incrby(Owner::SHARED, key.as_bytes(), by, self.now).unwrap()
+        self.nodes[node].replica.incrby(Owner::SHARED, key.as_bytes(), by, self.now).unwrap()
     }
 
     pub(super) fn del(&mut self, node: usize, key: &str) -> usize {
-        self.nodes[node].del(&[key.as_bytes()], self.now).unwrap()
+        self.nodes[node].replica.del(&[key.as_bytes()], self.now).unwrap()
     }
 
     pub(super) fn get(&self, node: usize, key: &str) -> Option<String> {
@@ -366,9 +366,9 @@ impl World {
 
     /// Panics when two nodes hold different rows.
     pub(super) fn assert_converged(&self) {
-        let digests: Vec<u64> = self.nodes.iter().map(State::digest).collect();
+        let digests: Vec<u64> = self.nodes.iter().map(|node| node.digest()).collect();
         assert!(digests.windows(2).all(|pair| pair[0] == pair[1]), "{digests:?}\n{:#?}", self.dump());
-        let vectors: Vec<_> = self.nodes.iter().map(State::vector).collect();
+        let vectors: Vec<_> = self.nodes.iter().map(|node| node.vector()).collect();
         assert!(vectors.windows(2).all(|pair| pair[0] == pair[1]), "{vectors:?}");
     }
 

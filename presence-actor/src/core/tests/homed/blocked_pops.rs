@@ -117,7 +117,7 @@ fn settling_ends_where_the_home_has_no_room_for_its_own_claim() {
     }
     let now = world.now;
     let (_, mut outcome) = world.nodes[0].begin_wait(End::Left, &[name.as_bytes()], now).unwrap();
-    world.nodes[0].push(crate::Owner::SHARED, End::Right, name.as_bytes(), &[b"a"], now).unwrap();
+    world.nodes[0].replica.push(crate::Owner::SHARED, End::Right, name.as_bytes(), &[b"a"], now).unwrap();
     world.settle_calls(0); // returns
     assert_eq!(outcome.try_recv().unwrap(), None, "it waits for room");
     assert_eq!(world.elements(0, &name), ["a"]);

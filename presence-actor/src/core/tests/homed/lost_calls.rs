@@ -242,7 +242,7 @@ fn an_element_taken_for_an_ended_call_goes_back_also_when_a_snapshot_says_so() {
     (0..3).for_each(|_| world.gossip_unheard(&[1]));
     // The log of 2 does not reach back.
     let home = world.nodes[2].origins.find(world.origin(0)).unwrap();
-    world.nodes[2].origins.get_mut(home).log.clear();
+    world.nodes[2].replica.origins.get_mut(home).log.clear();
     world.link(1, 2);
     world.rounds_of(&[1, 2], 40);
     assert_eq!(world.elements(2, &name), ["a"], "{told:?}, but lost");
@@ -262,7 +262,7 @@ fn a_snapshot_of_a_caller_says_which_answers_it_has_heard() {
     world.cut(0, 2);
     assert_eq!(world.nodes[2].homed.answered.count(|_| true), 1);
     world.rounds(2);
-    world.nodes[1].origins.get_mut(OriginIx::new(0)).log.clear();
+    world.nodes[1].replica.origins.get_mut(OriginIx::new(0)).log.clear();
     world.link(1, 2);
     world.settle();
     assert!(world.nodes[2].stats.snapshots_loaded > 0);
@@ -277,7 +277,7 @@ fn answers_to_those_whom_a_snapshot_says_are_forgotten_are_forgotten_too() {
     let record = Record { dot: Dot { origin: world.origin(0), seq: 1 }, answer: Answer::Nil, taken: None };
     world.nodes[1].note_record(dead, 1, record);
     assert_eq!(world.nodes[1].homed.answered.count(|_| true), 1);
-    world.nodes[1].origins.forgotten.remember(dead, 5);
+    world.nodes[1].replica.origins.forgotten.remember(dead, 5);
     world.rounds(1);
     world.assert_at_rest();
 }
@@ -429,7 +429,7 @@ fn an_element_of_a_pop_goes_back_when_the_home_that_took_it_is_forgotten() {
     world.lose(0, GoneReason::Left, &[1, 2]);
     let rows: Vec<Blob> = world.nodes[1].keyspace.keys.iter().map(|(key, _)| key.clone()).collect();
     for key in &rows {
-        assert_eq!(world.nodes[1].del(&[key], world.now), Ok(1), "what 0 had written");
+        assert_eq!(world.nodes[1].replica.del(&[key], world.now), Ok(1), "what 0 had written");
     }
     // Who is the home now does not hear the question.
     for _ in 0..100 {

@@ -92,7 +92,7 @@ impl World {
 
     /// A node's log reaches back to nothing: whoever lacks something of it loads a snapshot.
     pub(super) fn forget_history(&mut self, node: usize) {
-        let origins = &mut self.nodes[node].origins;
+        let origins = &mut self.nodes[node].replica.origins;
         for ix in origins.indices() {
             origins.get_mut(ix).log.clear();
         }
@@ -101,7 +101,7 @@ impl World {
     /// The stamps of a node's writes are so far ahead from now on.
     pub(super) fn set_ahead(&mut self, node: usize, ahead_ms: u64) {
         let ahead = self.now.plus_ms(ahead_ms);
-        self.nodes[node].clock.tick(ahead);
+        self.nodes[node].replica.clock.tick(ahead);
     }
 
     /// Lets some nodes go on until one of them serves as a home.

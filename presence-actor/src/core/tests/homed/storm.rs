@@ -322,7 +322,7 @@ impl Storm {
         let node = &mut self.world.nodes[node];
         for ix in node.origins.indices() {
             if ix != node.me {
-                node.origins.get_mut(ix).log.clear();
+                node.replica.origins.get_mut(ix).log.clear();
             }
         }
     }

@@ -545,7 +545,7 @@ fn of_two_elements_that_two_homes_took_for_one_call_one_goes_back() {
     world.settle();
     let (mut call, words) = carried_out_by_two(&mut world, pop(&name), |world| {
         let now = world.now;
-        world.nodes[1].push(Owner::SHARED, End::Left, name.as_bytes(), &[b"b"], now).unwrap();
+        world.nodes[1].replica.push(Owner::SHARED, End::Left, name.as_bytes(), &[b"b"], now).unwrap();
     });
     for word in &words {
         world.hand(word);

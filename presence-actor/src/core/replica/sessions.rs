@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use headcount_cluster::{NodeId, WallMs};
 
-use crate::core::State;
+use super::Replica;
 use crate::dot::{OriginIx, Owner};
 use crate::error::{Error, Result};
 use crate::presences::rows::{KEY_PREFIX, field_of, parse_field};
@@ -13,7 +13,7 @@ use crate::presences::{Copied, PresenceRef, Present};
 use crate::reply::Type;
 use crate::store::register::{Register, View};
 
-impl State {
+impl Replica {
     /// Writes the row of a new session. Returns its reference and its field.
     pub(crate) fn track(
         &mut self,

@@ -48,7 +48,7 @@ struct Frame {
 
 impl State {
     /// Takes a part of a publisher's large message. It grows with what has come, never with what the publisher claims.
-    pub(super) fn take_part(&mut self, from: Origin, after: u64, is_last: bool, part: &[u8]) -> Result<(), CodecError> {
+    pub(crate) fn take_part(&mut self, from: Origin, after: u64, is_last: bool, part: &[u8]) -> Result<(), CodecError> {
         let Some(peer) = self.peers.get_mut(from) else { return Ok(()) };
         let parcel = &mut peer.link.parcel;
         if parcel.len() + part.len() > MAX_PARTED_BYTES {

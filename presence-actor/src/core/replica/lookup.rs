@@ -1,34 +1,13 @@
-//! The commands: what they check, what they answer, and which operation they write.
-//!
-//! A command decides everything here, once, on what this node sees; the operation carries the decision. Common
-//! shape: check sizes, let an expired key go, check the type, note what is observed, commit. On an error nothing is
-//! written.
-
-mod again;
-mod counters;
-mod direct;
-mod exchange;
-mod hashes;
-pub(crate) mod inspect;
-mod keys;
-mod lists;
-mod observe;
-mod reassert;
-mod sessions;
-mod sets;
-mod strings;
-mod topics;
-mod watches;
+//! How every command begins: its key is checked, and the rows that readers see of it are found.
 
 use headcount_cluster::WallMs;
 
-pub(crate) use self::exchange::check_life;
-use crate::core::State;
+use super::Replica;
 use crate::error::{Error, Result};
 use crate::reply::Type;
 use crate::store::entry::Entry;
 
-impl State {
+impl Replica {
     pub(crate) fn check_open(&self) -> Result<()> {
         if self.closed { Err(Error::Closed) } else { Ok(()) }
     }
@@ -39,7 +18,7 @@ impl State {
     }
 
     /// Checks the key of a command that may add data.
-    fn check_room(&self, key: &[u8]) -> Result<()> {
+    pub(super) fn check_room(&self, key: &[u8]) -> Result<()> {
         self.check_key(key)?;
         let (used, limit) = (self.keyspace.ledger.bytes(), self.limits.max_memory_bytes);
         if used > limit { Err(Error::OutOfMemory { used, limit }) } else { Ok(()) }
@@ -66,7 +45,7 @@ impl State {
     }
 
     /// As [`typed`](Self::typed), of a key that was [buried](Self::bury) if need be and will be changed.
-    fn aimed(&self, key: &[u8], needed: Type, now: WallMs) -> Result<Option<&Entry>> {
+    pub(super) fn aimed(&self, key: &[u8], needed: Type, now: WallMs) -> Result<Option<&Entry>> {
         let live = self.keyspace.keys.aimed(key).and_then(|entry| self.if_live(entry, now));
         Self::if_typed(live, key, needed)
     }
@@ -85,7 +64,7 @@ impl State {
 
     /// Lets an expired key go, or a deadline that concurrent removals left without a key, before something new is
     /// written under its name, so that the new does not die with the old. Aims at the key, as it will be changed.
-    fn bury(&mut self, key: &[u8], now: WallMs) {
+    pub(super) fn bury(&mut self, key: &[u8], now: WallMs) {
         if self.needs_time() || !self.keyspace.orphans.is_empty() {
             let is_past = |entry: &Entry| self.is_expired(entry, now) || entry.is_orphan();
             if self.keyspace.keys.get(key).is_some_and(is_past) {

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use headcount_cluster::WallMs;
 
-use crate::answers::Answered;
+use super::{ForCall, Replica};
+use crate::answers::Answer;
 use crate::checks::life;
-use crate::core::State;
 use crate::dot::Owner;
 use crate::error::Result;
 use crate::op::Action;
@@ -13,7 +13,7 @@ use crate::raw::Raw;
 use crate::reply::Type;
 use crate::store::register::View;
 
-impl State {
+impl Replica {
     /// `SET key value [EX seconds]`.
     pub fn set(&mut self, owner: Owner, key: &[u8], value: &[u8], seconds: Option<i64>, now: WallMs) -> Result<()> {
         let deadline = self.check_set("setex", key, value, seconds, now)?;
@@ -43,7 +43,7 @@ impl State {
         key: &[u8],
         value: &[u8],
         deadline: Option<WallMs>,
-        answers: Option<Box<Answered>>,
+        answers: Option<(ForCall, &Answer)>,
         now: WallMs,
     ) {
         let observed = self.observe_key(key, now);

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use headcount_cluster::WallMs;
 
+use super::Replica;
 use super::observe::Observed;
 use crate::checks::expiry;
-use crate::core::State;
 use crate::error::Result;
 use crate::op::Action;
 use crate::raw::Raw;
 use crate::reply::Ttl;
 
-impl State {
+impl Replica {
     /// `EXISTS key..`
     pub fn exists(&self, keys: &[&[u8]], now: WallMs) -> Result<usize> {
         self.check_open()?;

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use headcount_cluster::WallMs;
 
 use super::observe::Observed;
-use crate::answers::{Answer, Answered};
-use crate::core::State;
+use super::{ForCall, Replica};
+use crate::answers::Answer;
 use crate::dot::Owner;
 use crate::element::End;
 use crate::error::Result;
@@ -17,7 +17,7 @@ use crate::raw::{Raw, Several};
 use crate::reply::Type;
 use crate::store::list::List;
 
-impl State {
+impl Replica {
     pub(crate) fn list(&self, key: &[u8], now: WallMs) -> Result<Option<&List>> {
         self.check_open()?;
         Ok(self.typed(key, Type::List, now)?.and_then(|entry| entry.list()))
@@ -40,13 +40,7 @@ impl State {
     }
 
     /// `RPOP key`, `LPOP key`, of what this node sees.
-    pub(crate) fn pop(
-        &mut self,
-        end: End,
-        key: &[u8],
-        answers: impl FnOnce(&Answer) -> Option<Box<Answered>>,
-        now: WallMs,
-    ) -> Result<Answer> {
+    pub(crate) fn pop(&mut self, end: End, key: &[u8], call: Option<ForCall>, now: WallMs) -> Result<Answer> {
         let Some((name, element)) = self.list(key, now)?.and_then(|list| list.at_end(end, &self.origins)) else {
             return Ok(Answer::Nil);
         };
@@ -54,7 +48,7 @@ impl State {
         let mut observed = Observed::nothing(self.me);
         observed.note(&element.tag(&name));
         let seen = observed.seen(&self.origins);
-        self.commit_answering(now, Action::Take { key: Raw(key), element: name, seen }, answers(&answer));
+        self.commit_answering(now, Action::Take { key: Raw(key), element: name, seen }, call.zip(Some(&answer)));
         self.settle_empty(key, now);
         Ok(answer)
     }

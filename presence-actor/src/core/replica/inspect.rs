@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use headcount_cluster::{NodeId, WallMs};
+use headcount_cluster::{NodeId, Origin, WallMs};
 
-use crate::core::State;
+use super::Replica;
 use crate::dot::Tag;
 use crate::reply::Type;
 
@@ -47,9 +47,9 @@ pub struct Most {
     pub bytes: usize,
 }
 
-impl State {
+impl Replica {
     /// What readers see of a key. `None` when there is no such key.
-    pub fn inspect(&self, key: &[u8], most: Most, now: WallMs) -> Option<Inspected> {
+    pub(crate) fn look_at(&self, key: &[u8], home: Origin, most: Most, now: WallMs) -> Option<Inspected> {
         let (entry, shape) = self.live(key, now)?;
         let authors = &*self.origins;
         let deadline = entry.deadline(authors);
@@ -80,17 +80,11 @@ impl State {
         };
         Some(Inspected {
             shape,
-            home: self.author(self.home_of(key)).node,
+            home: self.author(home).node,
             expires_in: deadline.map(|deadline| Duration::from_millis(deadline.at.since_ms(now))),
             count,
             items,
         })
-    }
-
-    /// The names that came up most lately, with about how often in a second: keys that this node wrote, and topics that
-    /// it published to.
-    pub fn busiest(&self, most: usize) -> [Vec<(Bytes, f64)>; 2] {
-        [&self.busiest_keys, &self.busiest_topics].map(|busiest| busiest.first(most, self.limits.gossip_interval))
     }
 
     fn item<'a>(

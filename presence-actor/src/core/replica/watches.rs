@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use headcount_cluster::{Origin, WallMs};
 
+use super::Replica;
 use crate::blob::Blob;
-use crate::core::State;
 use crate::dot::OriginIx;
 use crate::error::{Error, Result};
 use crate::pubsub::Mailbox;
@@ -14,7 +14,7 @@ use crate::store::before::Before;
 use crate::store::change::{Author, Change, WatchEvent};
 use crate::store::watches::{Selector, WatchId};
 
-impl State {
+impl Replica {
     /// Adds a watcher. Returns its number and its queue.
     pub(crate) fn watch(&mut self, selector: &Selector, now: WallMs) -> Result<(WatchId, Arc<Mailbox<WatchEvent>>)> {
         self.check_open()?;
@@ -76,7 +76,7 @@ impl State {
             }
             let seen = entry.filter(|_| !expired);
             let changes = before.changes(&key, seen, expired, author.as_ref().filter(|_| !expired), &self.origins);
-            self.stats.changes_missed += self.keyspace.watches.deliver(&key, &changes) as u64;
+            self.changes_missed += self.keyspace.watches.deliver(&key, &changes) as u64;
             self.keyspace.watches.set_expired(&key, expired);
         }
     }
@@ -116,11 +116,7 @@ impl State {
     }
 
     pub(crate) fn author(&self, origin: Origin) -> Author {
-        let node = if origin == self.origin() {
-            self.node.clone()
-        } else {
-            self.peers.get(&origin).map(|peer| peer.member.node.clone())
-        };
-        Author { origin, node }
+        let node = if origin == self.origin() { self.node.as_ref() } else { self.others.get(&origin) };
+        Author { origin, node: node.cloned() }
     }
 }

@@ -2,9 +2,9 @@
 
 use headcount_cluster::WallMs;
 
-use crate::answers::Answered;
+use super::{ForCall, Replica};
+use crate::answers::Answer;
 use crate::checks::expiry;
-use crate::core::State;
 use crate::dot::Owner;
 use crate::error::{Error, Result};
 use crate::op::{Action, Step};
@@ -13,15 +13,15 @@ use crate::reply::Type;
 use crate::store::entry::Entry;
 use crate::store::register::{Register, View};
 
-impl State {
+impl Replica {
     /// `INCRBY key by`.
     pub fn incrby(&mut self, owner: Owner, key: &[u8], by: i64, now: WallMs) -> Result<i64> {
-        self.count(owner, key, None, by, now, |_| None)
+        self.count(owner, key, None, by, None, now)
     }
 
     /// `HINCRBY key field by`.
     pub fn hincrby(&mut self, owner: Owner, key: &[u8], field: &[u8], by: i64, now: WallMs) -> Result<i64> {
-        self.count(owner, key, Some(field), by, now, |_| None)
+        self.count(owner, key, Some(field), by, None, now)
     }
 
     /// Counts in a string, or in a field of a hash.
@@ -31,8 +31,8 @@ impl State {
         key: &[u8],
         field: Option<&[u8]>,
         by: i64,
+        call: Option<ForCall>,
         now: WallMs,
-        answers: impl FnOnce(i64) -> Option<Box<Answered>>,
     ) -> Result<i64> {
         self.check_room(key)?;
         field.map_or(Ok(()), |field| self.limits.check_counted_field(field))?;
@@ -46,7 +46,7 @@ impl State {
         };
         let (sum, step) = self.step(register, owner, by, not_a_number)?;
         let action = Action::Incr { key: Raw(key), field: field.map(Raw), owner, step };
-        self.commit_answering(now, action, answers(sum));
+        self.commit_answering(now, action, call.zip(Some(&Answer::Number(sum))));
         Ok(sum)
     }
 
@@ -76,7 +76,7 @@ impl State {
             Some(None) => return Err(not_a_number),
         };
         let sum = current.checked_add(by).ok_or(Error::Overflow)?;
-        let next = self.origins.get(self.me).applied + 1;
+        let next = self.written() + 1;
         let mine = register.and_then(|register| register.contribution(self.me, owner));
         let (epoch, before) = mine.map_or((next, 0), |mine| (mine.epoch, mine.total));
         let total = before.checked_add(by).ok_or(Error::Overflow)?;

@@ -3,8 +3,8 @@
 use headcount_cluster::{Origin, WallMs};
 use smallvec::SmallVec;
 
+use super::Replica;
 use crate::blob::Blob;
-use crate::core::State;
 use crate::dot::{OriginIx, Owner, Tag};
 use crate::limits::{MAX_SEEN_BYTES, MAX_SEEN_COUNTS};
 use crate::op::{Action, Seen, SeenCount};
@@ -109,7 +109,7 @@ impl Observed {
     }
 }
 
-impl State {
+impl Replica {
     /// What a removal of the whole key observes.
     ///
     /// Contributions are listed one by one; a hash with very many is taken apart first, so that

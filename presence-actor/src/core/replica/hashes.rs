@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use headcount_cluster::WallMs;
 
+use super::Replica;
 use super::observe::Observed;
-use crate::core::State;
 use crate::dot::Owner;
 use crate::error::Result;
 use crate::op::Action;
@@ -15,7 +15,7 @@ use crate::reply::Type;
 use crate::store::entry::{Entry, Fields};
 use crate::store::register::View;
 
-impl State {
+impl Replica {
     /// The fields of a hash; `None` when there is no such key.
     pub(crate) fn fields(&self, key: &[u8], now: WallMs) -> Result<Option<&Fields>> {
         self.check_open()?;

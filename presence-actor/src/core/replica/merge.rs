@@ -11,14 +11,12 @@ use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 use std::ops::ControlFlow;
 
-use bytes::Bytes;
 use foldhash::fast::FixedState;
-use headcount_cluster::codec::CodecError;
 use headcount_cluster::{Origin, WallMs};
 
+use super::Replica;
 use super::sweep::{Again, Sweep};
 use crate::blob::Blob;
-use crate::core::State;
 use crate::dot::{OriginIx, Owner, Tag};
 use crate::element::ElementKey;
 use crate::op::Op;
@@ -32,12 +30,11 @@ use crate::store::members::Members;
 use crate::store::register::{Content, Contribution, Desk, Register, Row, ValueExpiry};
 use crate::store::spent::SpentCount;
 use crate::store::walk::Cursor;
-use crate::wire;
-use crate::wire::{Known, Part, WireContent, WireExpiry, WireTag};
+use crate::wire::{Known, WireContent, WireExpiry, WireTag};
 
 /// What is done with a snapshot.
 #[derive(Debug)]
-pub(super) struct Merge {
+pub(crate) struct Merge {
     covered: Known,
     /// Per origin the highest number in `covered`.
     bounds: BTreeMap<Origin, u64>,
@@ -45,7 +42,7 @@ pub(super) struct Merge {
     seen: Rows<()>,
     hasher: FixedState,
     /// The key that the parts are of.
-    key: Blob,
+    pub(crate) key: Blob,
     /// How far rows are swept, once no chunk is left,
     swept: Cursor,
     /// and what is to be swept again.
@@ -63,29 +60,8 @@ pub(super) enum RowName<'a> {
     Element(u64, u64, u32),
 }
 
-impl State {
-    /// Merges a slice of a chunk; returns how many of its bytes that were.
-    pub(super) fn merge_parts(&mut self, merge: &mut Merge, chunk: &Bytes) -> Result<usize, CodecError> {
-        let mut rest = &chunk[..];
-        for _ in 0..self.portions.slice_rows {
-            if rest.is_empty() {
-                break;
-            }
-            match wire::decode_part(&mut rest)? {
-                Part::Key(key) => merge.key = key.0.into(),
-                Part::String(tag, content) => self.merge_row(merge, None, tag, content),
-                Part::Field(field, tag, content) => self.merge_row(merge, Some(field.0), tag, content),
-                Part::Member(member, tag) => self.merge_member(merge, member.0, tag),
-                Part::Expiry(tag, deadline) => self.merge_expiry(merge, tag, deadline),
-                Part::Settled(caller, through) => self.note_settled(caller, through),
-                Part::Answered(caller, number, record) => self.note_record(caller, number, record),
-                Part::Element(name, owner, value) => self.merge_element(merge, name, owner, value.0),
-            }
-        }
-        Ok(chunk.len() - rest.len())
-    }
-
-    fn merge_member(&mut self, merge: &mut Merge, member: &[u8], tag: WireTag) {
+impl Replica {
+    pub(crate) fn merge_member(&mut self, merge: &mut Merge, member: &[u8], tag: WireTag) {
         merge.saw(&RowName::Member(member, tag.origin.0, tag.seq, tag.owner.0));
         let Some((tag, known)) = self.admit(tag) else { return };
         let there = |set: &Members| {
@@ -105,7 +81,7 @@ impl State {
         });
     }
 
-    fn merge_expiry(&mut self, merge: &mut Merge, tag: WireTag, deadline: Option<WallMs>) {
+    pub(crate) fn merge_expiry(&mut self, merge: &mut Merge, tag: WireTag, deadline: Option<WallMs>) {
         merge.saw(&RowName::Expiry(tag.origin.0, tag.seq));
         let Some((tag, known)) = self.admit(tag) else { return };
         let rows = self.keyspace.keys.get(&merge.key).map(Entry::expiry);
@@ -119,7 +95,7 @@ impl State {
         }
     }
 
-    fn merge_element(&mut self, merge: &mut Merge, name: ElementKey, owner: Owner, value: &[u8]) {
+    pub(crate) fn merge_element(&mut self, merge: &mut Merge, name: ElementKey, owner: Owner, value: &[u8]) {
         merge.saw(&RowName::Element(name.origin.0, name.seq, name.index));
         let tag = WireTag { origin: name.origin, owner, seq: name.seq, stamp: name.stamp };
         let Some((tag, known)) = self.admit(tag) else { return };
@@ -133,7 +109,13 @@ impl State {
         });
     }
 
-    fn merge_row(&mut self, merge: &mut Merge, field: Option<&[u8]>, wire: WireTag, content: WireContent<'_>) {
+    pub(crate) fn merge_row(
+        &mut self,
+        merge: &mut Merge,
+        field: Option<&[u8]>,
+        wire: WireTag,
+        content: WireContent<'_>,
+    ) {
         match content {
             WireContent::Value { .. } => merge.saw(&RowName::Value(field, wire.origin.0, wire.seq)),
             WireContent::Count { .. } => merge.saw(&RowName::Count(field, wire.origin.0, wire.owner.0)),
@@ -181,19 +163,19 @@ impl State {
     /// A row's tag with this node's index, and whether the vector covers it; `None` when its owner is Gone, or when
     /// this node would have written it and has not: none of its operations could remove that.
     fn admit(&mut self, tag: WireTag) -> Option<(Tag, bool)> {
-        let origin = self.origins.intern(tag.origin, self.life.age());
+        let origin = self.intern(tag.origin);
         let known = self.origins.get(origin).applied >= tag.seq;
         let tag = Tag { origin, owner: tag.owner, seq: tag.seq, stamp: tag.stamp };
         let forged = origin == self.me && !known;
         (self.origins.admits(origin, tag.owner) && !forged).then_some((tag, known))
     }
 
-    /// A slice of the sweep. Returns whether all is swept.
-    pub(super) fn sweep_slice(&mut self, merge: &mut Merge) -> bool {
+    /// Sweeps about `most` rows. Returns whether all is swept.
+    pub(crate) fn sweep_slice(&mut self, merge: &mut Merge, most: usize) -> bool {
         if !merge.swept.is_at_end() {
-            self.sweep(merge);
+            self.sweep(merge, most);
         } else if !merge.again.is_empty() {
-            self.sweep_again(merge);
+            self.sweep_again(merge, most);
         } else {
             return true;
         }
@@ -201,8 +183,8 @@ impl State {
     }
 
     /// Looks again at a slice of the places where operations have added something since the sweep began.
-    fn sweep_again(&mut self, merge: &mut Merge) {
-        let places = merge.again.take(self.portions.slice_rows);
+    fn sweep_again(&mut self, merge: &mut Merge, most: usize) {
+        let places = merge.again.take(most);
         let sweep = Sweep { merge, bound: self.bound_by_index(merge), origins: &self.origins };
         for (key, stop) in places {
             sweep.remove(&mut self.keyspace, &key, &stop);
@@ -222,10 +204,10 @@ impl State {
     }
 
     /// Looks at a slice of rows and removes those that the snapshot lacks.
-    fn sweep(&mut self, merge: &mut Merge) {
+    fn sweep(&mut self, merge: &mut Merge, most: usize) {
         let mut swept = std::mem::take(&mut merge.swept);
         let sweep = Sweep { merge, bound: self.bound_by_index(merge), origins: &self.origins };
-        let (mut rows, mut doomed, most) = (0, Vec::new(), self.portions.slice_rows);
+        let (mut rows, mut doomed) = (0, Vec::new());
         self.keyspace.walk(&mut swept, |key, piece| {
             if sweep.dooms(key, piece) {
                 doomed.push((key.clone(), piece.stop()));
@@ -242,7 +224,7 @@ impl State {
 
 impl Merge {
     /// Nothing is merged yet; `seed` is what this node hashes with.
-    pub(super) fn new(covered: Known, seed: u64) -> Self {
+    pub(crate) fn new(covered: Known, seed: u64) -> Self {
         let mut bounds = BTreeMap::new();
         for (origin, seq) in covered.iter() {
             let bound: &mut u64 = bounds.entry(origin).or_default();
@@ -260,12 +242,12 @@ impl Merge {
     }
 
     /// What the snapshot knows.
-    pub(super) fn covered(&self) -> &Known {
+    pub(crate) fn covered(&self) -> &Known {
         &self.covered
     }
 
     /// An operation was applied. What it adds may be a row that the snapshot lacks, at a place that was swept before.
-    pub(super) fn note_behind(&mut self, op: &Op<'_>, dot: (OriginIx, u64), origin: Origin, most_bytes: usize) {
+    pub(crate) fn note_behind(&mut self, op: &Op<'_>, dot: (OriginIx, u64), origin: Origin, most_bytes: usize) {
         if self.bounds.get(&origin).is_none_or(|bound| *bound < dot.1) {
             return;
         }

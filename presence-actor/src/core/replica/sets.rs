@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use headcount_cluster::WallMs;
 
+use super::Replica;
 use super::observe::Observed;
 use crate::blob::Blob;
-use crate::core::State;
 use crate::dot::Owner;
 use crate::error::Result;
 use crate::op::Action;
@@ -17,7 +17,7 @@ use crate::store::entry::Entry;
 use crate::store::members::Members;
 use crate::values::Values;
 
-impl State {
+impl Replica {
     fn members(&self, key: &[u8], now: WallMs) -> Result<Option<&Members>> {
         self.check_open()?;
         Ok(self.typed(key, Type::Set, now)?.and_then(|entry| entry.set()))

@@ -1,4 +1,11 @@
 //! `SUBSCRIBE`, `PSUBSCRIBE`, `UNSUBSCRIBE`, `PUBLISH`, `PUBSUB CHANNELS`.
+//!
+//! `direct` has messages to single nodes, `early` those that come before their publisher's writes, and `gaps` tells
+//! subscribers of losses.
+
+mod direct;
+pub(super) mod early;
+pub(super) mod gaps;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -97,12 +104,12 @@ impl State {
         if self.interest.is_empty() {
             return addressed;
         }
-        let after = self.origins.get(self.me).applied;
+        let after = self.written();
         let mut encoded = encoded.cloned();
         for (origin, subscribers) in self.interest.wanting(topic) {
             let Some(peer) = self.peers.get_mut(origin) else { continue };
             let message = encoded.get_or_insert_with(|| message::encode(topic, &[payload]));
-            let posted = peer.post(after, message, self.limits.peer_queue_bytes);
+            let posted = peer.post(after, message, self.replica.limits.peer_queue_bytes);
             if posted == Posted::Queued {
                 self.output = true;
                 addressed += subscribers as usize;

@@ -1,15 +1,32 @@
-//! Operations of this node: numbered, kept for peers, and applied.
+//! Operations: numbered where they are of this node, kept in their log, and applied.
 
-use headcount_cluster::{WallMs, codec};
+use headcount_cluster::{Hlc, Origin, WallMs, codec};
 use smallvec::SmallVec;
 
-use super::State;
-use crate::answers::{Answered, Dot};
+use super::Replica;
+use crate::answers::{Answer, Answered, Dot, Taken};
 use crate::dot::OriginIx;
 use crate::op::{Action, Op, Seen};
 use crate::origin::Origins;
 use crate::store::erase::{Erase, ErasedCount};
 use crate::store::keyspace::Effect;
+
+/// The call that a home carries a command out for, and between which stamps it may write.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ForCall {
+    pub(crate) caller: Origin,
+    pub(crate) number: u64,
+    pub(crate) earliest: Hlc,
+    pub(crate) latest: Hlc,
+}
+
+/// An operation that has taken an element, or answered a call, or both.
+#[derive(Debug)]
+pub(crate) struct HomedWrite {
+    pub(crate) dot: Dot,
+    pub(crate) taken: Option<Taken>,
+    pub(crate) answered: Option<Answered>,
+}
 
 /// An own operation that erased what this node's vector did not cover.
 #[derive(Debug)]
@@ -31,20 +48,25 @@ impl EarlyErasure {
     }
 }
 
-impl State {
+impl Replica {
     /// Writes an operation of this node: numbers it, keeps it for peers, and applies it.
     pub(crate) fn commit(&mut self, now: WallMs, action: Action<'_>) {
         self.commit_answering(now, action, None);
     }
 
-    /// Writes an operation that answers another node's call.
-    pub(crate) fn commit_answering(&mut self, now: WallMs, action: Action<'_>, answers: Option<Box<Answered>>) {
+    /// Writes an operation that may answer a call.
+    pub(super) fn commit_answering(&mut self, now: WallMs, action: Action<'_>, answers: Option<(ForCall, &Answer)>) {
         self.tell_expired(now);
         if let Some(key) = action.key() {
             self.busiest_keys.note(key);
         }
-        let stamp = if answers.is_some() { self.stamp_as_home(now) } else { self.clock.tick(now) };
-        let op = Op { stamp, answers, action };
+        let mut op = Op { stamp: self.clock.tick(now), answers: None, action };
+        if let Some((ForCall { caller, number, earliest, latest }, answer)) = answers {
+            op.stamp = op.stamp.max(earliest).min(latest);
+            op.answers = Some(Box::new(Answered { caller, number, answer: answer.clone() }));
+            // As with a peer's: one that is too far ahead is not followed.
+            let _ = self.clock.observe(op.stamp, now);
+        }
         let seq = self.number(|bytes| codec::append(&op, bytes));
         let erase = self.resolve(self.me, seq, &op.action);
         self.keyspace.apply(&op, &erase, Effect::Whole, &self.origins);
@@ -53,22 +75,43 @@ impl State {
             codec::append(&op, &mut bytes);
             self.early_erasures.push(EarlyErasure { author: self.me, seq, op: bytes.into() });
         }
-        self.note_homed(self.me, seq, &op);
-        self.tell_watchers(Some(self.origin()), now);
+        self.announce(Dot { origin: self.origin(), seq }, &op, now);
+    }
+
+    /// Applies the next operation of another origin, which came as `raw`.
+    pub(crate) fn apply(&mut self, author: OriginIx, seq: u64, op: &Op<'_>, raw: &[u8], now: WallMs) {
+        self.tell_expired(now);
+        let erase = self.resolve(author, seq, &op.action);
+        self.keyspace.apply(op, &erase, Effect::Whole, &self.origins);
+        self.origins.advance(author, seq).log.append(seq, self.life.round(), |bytes| bytes.extend_from_slice(raw));
+        self.announce(Dot { origin: self.origins.name(author), seq }, op, now);
+    }
+
+    /// Tells watchers of an operation that was applied, and gathers what homes must hear of it.
+    fn announce(&mut self, dot: Dot, op: &Op<'_>, now: WallMs) {
+        let taken = op.action.taken();
+        if taken.is_some() || op.answers.is_some() {
+            self.homed_write = Some(HomedWrite { dot, taken, answered: op.answers.as_deref().cloned() });
+        }
+        self.tell_watchers(Some(dot.origin), now);
+    }
+
+    /// Whether all that an operation observed has been applied here.
+    pub(crate) fn depends_on_nothing_missing(&self, op: &Op<'_>) -> bool {
+        op.action.seen().is_none_or(|seen| seen.dots.iter().all(|(origin, seq)| self.origins.applied(*origin) >= *seq))
     }
 
     /// Takes the next number for an operation of this node, and keeps what `encode` writes of it when there are peers.
-    pub(crate) fn number(&mut self, encode: impl FnOnce(&mut Vec<u8>)) -> u64 {
-        let seq = self.origins.get(self.me).applied + 1;
+    pub(super) fn number(&mut self, encode: impl FnOnce(&mut Vec<u8>)) -> u64 {
+        let seq = self.written() + 1;
         let me = self.origins.advance(self.me, seq);
-        if !self.peers.is_empty() {
+        if !self.others.is_empty() {
             me.log.append(seq, self.life.round(), encode);
-            self.peers.touch_all();
-            self.output = true;
+            self.has_logged = true;
         } else if me.log.bytes() > 0 {
             me.log.clear();
         }
-        self.stats.local_ops += 1;
+        self.local_ops += 1;
         seq
     }
 
@@ -87,7 +130,7 @@ impl State {
 
     /// Resolves an operation's observation to this node's indices. An origin that is not known here has nothing to
     /// erase.
-    pub(crate) fn resolve<'a>(&self, author: OriginIx, seq: u64, action: &Action<'a>) -> Erase<'a> {
+    fn resolve<'a>(&self, author: OriginIx, seq: u64, action: &Action<'a>) -> Erase<'a> {
         let mut erase = Erase { author, seq, dots: SmallVec::new(), counts: Vec::new() };
         if let Some(Seen { dots, counts }) = action.seen() {
             for (origin, seq) in dots {

@@ -1,19 +1,57 @@
-//! Writing again what a former incarnation of this node owned.
+//! Rows of an owner that is Gone: they are dropped, and those of a former incarnation of this node are written again.
 
-use headcount_cluster::WallMs;
+use headcount_cluster::{Origin, WallMs};
 
+use super::Replica;
 use super::observe::Observed;
 use crate::blob::Blob;
-use crate::core::State;
 use crate::dot::{OriginIx, Owner};
 use crate::op::{Action, Step};
 use crate::raw::{Raw, Several};
+use crate::store::authors::Standing;
 use crate::store::ledger::OwnedSlot;
 use crate::store::register::{Content, Row, ValueExpiry};
 
-impl State {
+impl Replica {
+    /// An origin is Gone: its owned rows are hidden now, and dropped slice by slice.
+    pub(crate) fn doom(&mut self, ix: OriginIx, now: WallMs) {
+        self.change_standing(ix, Standing::Gone, now);
+        self.doomed.push_back(ix);
+    }
+
+    /// Drops rows of the Gone: about `budget` of them.
+    pub(crate) fn drop_doomed(&mut self, mut budget: usize) {
+        while let Some(origin) = self.doomed.front().copied() {
+            let Some(owner) = self.keyspace.ledger.any_owner(origin) else {
+                self.doomed.pop_front();
+                self.origins.set_bare(origin);
+                continue;
+            };
+            while let Some((place, rows)) = self.keyspace.ledger.any_place(origin, owner) {
+                if budget == 0 {
+                    return;
+                }
+                budget = budget.saturating_sub(rows);
+                self.keyspace.drop_place(&place, origin, owner, &self.origins);
+            }
+        }
+    }
+
+    /// This node goes on under a new origin. What it owns is asserted again, unless it is leaving: that would come back
+    /// only to go.
+    pub(crate) fn reincarnate(&mut self, new: Origin, now: WallMs) {
+        let old = std::mem::replace(&mut self.me, self.origins.intern_own(new, self.life.age()));
+        let owners = if self.closed { Vec::new() } else { self.keyspace.ledger.owners(old) };
+        for owner in owners {
+            for (key, slot) in self.keyspace.ledger.places(old, owner) {
+                self.reassert(old, owner, &key, &slot, now);
+            }
+        }
+        self.doom(old, now);
+    }
+
     /// Writes the rows that `old` owned at a place under this node's present origin.
-    pub(crate) fn reassert(&mut self, old: OriginIx, owner: Owner, key: &Blob, slot: &OwnedSlot, now: WallMs) {
+    fn reassert(&mut self, old: OriginIx, owner: Owner, key: &Blob, slot: &OwnedSlot, now: WallMs) {
         let key: &[u8] = key;
         let rows: Vec<Row> = match (slot, self.keyspace.keys.get(key)) {
             (_, None) => return,
@@ -66,7 +104,7 @@ impl State {
             }
             (Content::Count(count), field) => {
                 let amount = count.total.wrapping_sub(count.erased);
-                let epoch = self.origins.get(self.me).applied + 1;
+                let epoch = self.written() + 1;
                 let step = Step { delta: amount, total: amount, epoch };
                 self.commit(now, Action::Incr { key: Raw(key), field, owner, step });
             }

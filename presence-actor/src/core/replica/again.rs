@@ -9,7 +9,7 @@
 
 use headcount_cluster::{WallMs, codec};
 
-use crate::core::State;
+use super::Replica;
 use crate::dot::{Owner, Tag};
 use crate::op::{Action, Op, Seen};
 use crate::raw::{Raw, Several};
@@ -17,7 +17,7 @@ use crate::store::entry::Entry;
 use crate::store::keyspace::Keyspace;
 use crate::store::ledger::Ledger;
 
-impl State {
+impl Replica {
     /// `SET` without a deadline. Returns whether it was done.
     pub(crate) fn set_again(&mut self, owner: Owner, key: &[u8], value: &[u8], now: WallMs) -> bool {
         let rewrite = |entry: &mut Entry, tag, ledger: &mut Ledger| {

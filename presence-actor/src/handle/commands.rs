@@ -1,0 +1,278 @@
+//! [`Presence`] for a handle: each command goes to the replica, to the topics, or to its key's home.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::{ClusterPresence, HasHandle};
+use crate::ack::{Ack, AckWithin};
+use crate::answers::{Answer, HomedCommand};
+use crate::api::Presence;
+use crate::args::{Arg, Args, with_all};
+use crate::blob::Blob;
+use crate::dot::Owner;
+use crate::element::End;
+use crate::error::Result;
+use crate::pubsub::Subscription;
+use crate::pubsub::interest::Kind;
+use crate::pubsub::message::{self, SHARED_BYTES};
+use crate::reply::Ttl;
+use crate::values::Values;
+
+impl<T: HasHandle> Presence for T {
+    async fn subscribe(&self, topic: impl Arg) -> Result<Subscription> {
+        let topic = Bytes::copy_from_slice(&topic.arg_bytes());
+        self.handle().subscribe_to(Kind::Topic, &topic).await
+    }
+
+    async fn psubscribe(&self, pattern: impl Arg) -> Result<Subscription> {
+        let pattern = Bytes::copy_from_slice(&pattern.arg_bytes());
+        self.handle().subscribe_to(Kind::Pattern, &pattern).await
+    }
+
+    async fn unsubscribe(&self, topic: impl Arg) -> Result<usize> {
+        let family = self.handle().scope.family;
+        self.handle().write(|state, _, _| state.unsubscribe_family(&topic.arg_bytes(), family))
+    }
+
+    async fn publish(&self, topic: impl Arg, message: impl Arg) -> Result<usize> {
+        let (topic, message, shared) = (topic.arg_bytes(), message.arg_bytes(), &self.handle().scope.shared);
+        if message.len() < SHARED_BYTES {
+            return shared.on_topics(|state| state.publish(&topic, &message));
+        }
+        // To copy a large message takes longer than others should wait for this node.
+        shared.read(|state, _| state.check_publish(&topic, &message))?;
+        let encoded = message::encode(&topic, &[&message]);
+        shared.on_topics(|state| state.publish_encoded(&topic, &encoded, message.len()))
+    }
+
+    async fn channels(&self, pattern: Option<&str>) -> Result<Vec<Bytes>> {
+        self.handle().read(|state, _| state.channels(pattern.map(str::as_bytes)))
+    }
+
+    async fn exists(&self, keys: impl Args) -> Result<usize> {
+        keys.with(|keys| self.handle().read(|state, now| state.exists(keys, now)))
+    }
+
+    async fn set(&self, key: impl Arg, value: impl Arg) -> Result<()> {
+        let written =
+            self.handle().begin(|data, owner, now| data.set(owner, &key.arg_bytes(), &value.arg_bytes(), None, now));
+        self.handle().confirm(written).await
+    }
+
+    async fn setex(&self, key: impl Arg, value: impl Arg, seconds: i64) -> Result<()> {
+        let written = self
+            .handle()
+            .begin(|data, owner, now| data.set(owner, &key.arg_bytes(), &value.arg_bytes(), Some(seconds), now));
+        self.handle().confirm(written).await
+    }
+
+    async fn expire(&self, key: impl Arg, seconds: i64) -> Result<bool> {
+        let written = self.handle().begin(|data, _, now| data.expire(&key.arg_bytes(), seconds, now));
+        self.handle().confirm(written).await
+    }
+
+    async fn persist(&self, key: impl Arg) -> Result<bool> {
+        let written = self.handle().begin(|data, _, now| data.persist(&key.arg_bytes(), now));
+        self.handle().confirm(written).await
+    }
+
+    async fn ttl(&self, key: impl Arg) -> Result<Ttl> {
+        self.handle().read(|state, now| state.ttl(&key.arg_bytes(), now))
+    }
+
+    async fn get(&self, key: impl Arg) -> Result<Option<Bytes>> {
+        self.handle().read(|state, now| state.get(&key.arg_bytes(), now))
+    }
+
+    async fn del(&self, keys: impl Args) -> Result<usize> {
+        let written = keys.with(|keys| self.handle().begin(|data, _, now| data.del(keys, now)));
+        self.handle().confirm(written).await
+    }
+
+    async fn sadd(&self, key: impl Arg, members: impl Args) -> Result<usize> {
+        let written = members
+            .with(|members| self.handle().begin(|data, owner, now| data.sadd(owner, &key.arg_bytes(), members, now)));
+        self.handle().confirm(written).await
+    }
+
+    async fn smembers(&self, key: impl Arg) -> Result<Values> {
+        self.handle().read(|state, now| state.smembers(&key.arg_bytes(), now))
+    }
+
+    async fn sismember(&self, key: impl Arg, member: impl Arg) -> Result<bool> {
+        self.handle().read(|state, now| state.sismember(&key.arg_bytes(), &member.arg_bytes(), now))
+    }
+
+    async fn srem(&self, key: impl Arg, members: impl Args) -> Result<usize> {
+        let written =
+            members.with(|members| self.handle().begin(|data, _, now| data.srem(&key.arg_bytes(), members, now)));
+        self.handle().confirm(written).await
+    }
+
+    async fn scard(&self, key: impl Arg) -> Result<usize> {
+        self.handle().read(|state, now| state.scard(&key.arg_bytes(), now))
+    }
+
+    async fn sinter(&self, keys: impl Args) -> Result<Vec<Bytes>> {
+        keys.with(|keys| self.handle().read(|state, now| state.sinter(keys, now)))
+    }
+
+    async fn hset(&self, key: impl Arg, field: impl Arg, value: impl Arg) -> Result<bool> {
+        let written = self.handle().begin(|data, owner, now| {
+            data.hset(owner, &key.arg_bytes(), &[&field.arg_bytes(), &value.arg_bytes()], now)
+        });
+        Ok(self.handle().confirm(written).await? > 0)
+    }
+
+    async fn hset_multiple(&self, key: impl Arg, pairs: &[(impl Arg + Sync, impl Arg + Sync)]) -> Result<usize> {
+        let pairs = pairs.iter().flat_map(|(field, value)| [field.arg_bytes(), value.arg_bytes()]);
+        let written = with_all(pairs, |pairs| {
+            self.handle().begin(|data, owner, now| data.hset(owner, &key.arg_bytes(), pairs, now))
+        });
+        self.handle().confirm(written).await
+    }
+
+    async fn hincrby(&self, key: impl Arg, field: impl Arg, by: i64) -> Result<i64> {
+        if self.handle().homed {
+            return self.handle().count_at_home(&key.arg_bytes(), Some(&field.arg_bytes()), by, None).await;
+        }
+        let written =
+            self.handle().begin(|data, owner, now| data.hincrby(owner, &key.arg_bytes(), &field.arg_bytes(), by, now));
+        self.handle().confirm(written).await
+    }
+
+    async fn hincrbyex(&self, key: impl Arg, field: impl Arg, by: i64, seconds: i64) -> Result<i64> {
+        if self.handle().homed {
+            return self.handle().count_at_home(&key.arg_bytes(), Some(&field.arg_bytes()), by, Some(seconds)).await;
+        }
+        let written = self
+            .handle()
+            .begin(|data, owner, now| data.hincrbyex(owner, &key.arg_bytes(), &field.arg_bytes(), by, seconds, now));
+        self.handle().confirm(written).await
+    }
+
+    async fn hget(&self, key: impl Arg, field: impl Arg) -> Result<Option<Bytes>> {
+        self.handle().read(|state, now| state.hget(&key.arg_bytes(), &field.arg_bytes(), now))
+    }
+
+    async fn hgetall(&self, key: impl Arg) -> Result<Vec<(Bytes, Bytes)>> {
+        self.handle().read(|state, now| state.hgetall(&key.arg_bytes(), now))
+    }
+
+    async fn hexists(&self, key: impl Arg, field: impl Arg) -> Result<bool> {
+        self.handle().read(|state, now| state.hexists(&key.arg_bytes(), &field.arg_bytes(), now))
+    }
+
+    async fn hdel(&self, key: impl Arg, fields: impl Args) -> Result<usize> {
+        let written =
+            fields.with(|fields| self.handle().begin(|data, _, now| data.hdel(&key.arg_bytes(), fields, now)));
+        self.handle().confirm(written).await
+    }
+
+    async fn hlen(&self, key: impl Arg) -> Result<usize> {
+        self.handle().read(|state, now| state.hlen(&key.arg_bytes(), now))
+    }
+
+    async fn incrby(&self, key: impl Arg, by: i64) -> Result<i64> {
+        if self.handle().homed {
+            return self.handle().count_at_home(&key.arg_bytes(), None, by, None).await;
+        }
+        let written = self.handle().begin(|data, owner, now| data.incrby(owner, &key.arg_bytes(), by, now));
+        self.handle().confirm(written).await
+    }
+
+    async fn rpush(&self, key: impl Arg, values: impl Args) -> Result<usize> {
+        let written = values.with(|values| {
+            self.handle().begin(|data, owner, now| data.push(owner, End::Right, &key.arg_bytes(), values, now))
+        });
+        self.handle().confirm(written).await
+    }
+
+    async fn lpush(&self, key: impl Arg, values: impl Args) -> Result<usize> {
+        let written = values.with(|values| {
+            self.handle().begin(|data, owner, now| data.push(owner, End::Left, &key.arg_bytes(), values, now))
+        });
+        self.handle().confirm(written).await
+    }
+
+    async fn rpop(&self, key: impl Arg) -> Result<Option<Bytes>> {
+        self.handle().pop(End::Right, &key.arg_bytes()).await
+    }
+
+    async fn lpop(&self, key: impl Arg) -> Result<Option<Bytes>> {
+        self.handle().pop(End::Left, &key.arg_bytes()).await
+    }
+
+    async fn brpop(&self, keys: impl Args, timeout: Duration) -> Result<Option<(Bytes, Bytes)>> {
+        let begun = keys.with(|keys| self.handle().write(|state, _, now| state.begin_wait(End::Right, keys, now)));
+        self.handle().blocking_pop(End::Right, begun, timeout).await
+    }
+
+    async fn blpop(&self, keys: impl Args, timeout: Duration) -> Result<Option<(Bytes, Bytes)>> {
+        let begun = keys.with(|keys| self.handle().write(|state, _, now| state.begin_wait(End::Left, keys, now)));
+        self.handle().blocking_pop(End::Left, begun, timeout).await
+    }
+
+    async fn llen(&self, key: impl Arg) -> Result<usize> {
+        self.handle().read(|state, now| state.llen(&key.arg_bytes(), now))
+    }
+
+    async fn lrange(&self, key: impl Arg, start: i64, stop: i64) -> Result<Vec<Bytes>> {
+        self.handle().read(|state, now| state.lrange(&key.arg_bytes(), start, stop, now))
+    }
+
+    async fn set_nx(&self, key: impl Arg, value: impl Arg) -> Result<bool> {
+        let command =
+            HomedCommand::SetNx { key: key.arg_bytes().into(), value: value.arg_bytes().into(), seconds: None };
+        self.handle().at_home(command).await.map(Answer::into_flag)
+    }
+
+    async fn set_nx_ex(&self, key: impl Arg, value: impl Arg, seconds: i64) -> Result<bool> {
+        let seconds = Some(seconds);
+        let command = HomedCommand::SetNx { key: key.arg_bytes().into(), value: value.arg_bytes().into(), seconds };
+        self.handle().at_home(command).await.map(Answer::into_flag)
+    }
+
+    async fn getset(&self, key: impl Arg, value: impl Arg) -> Result<Option<Bytes>> {
+        let command = HomedCommand::Getset { key: key.arg_bytes().into(), value: value.arg_bytes().into() };
+        self.handle().at_home(command).await.map(Answer::into_value)
+    }
+
+    async fn compare_and_set(&self, key: impl Arg, expected: Option<&[u8]>, new: Option<&[u8]>) -> Result<bool> {
+        let (expected, new) = (expected.map(Blob::from), new.map(Blob::from));
+        let command = HomedCommand::CompareAndSet { key: key.arg_bytes().into(), expected, new, seconds: None };
+        self.handle().at_home(command).await.map(Answer::into_flag)
+    }
+
+    async fn compare_and_set_ex(
+        &self,
+        key: impl Arg,
+        expected: Option<&[u8]>,
+        new: impl Arg,
+        seconds: i64,
+    ) -> Result<bool> {
+        let (expected, new) = (expected.map(Blob::from), Some(new.arg_bytes().into()));
+        let command =
+            HomedCommand::CompareAndSet { key: key.arg_bytes().into(), expected, new, seconds: Some(seconds) };
+        self.handle().at_home(command).await.map(Answer::into_flag)
+    }
+
+    fn acknowledged(&self, ack: Ack, timeout: Duration) -> Self {
+        let handle = self.handle();
+        let within = AckWithin { ack, timeout };
+        self.with_handle(ClusterPresence { within, ..handle.clone() })
+    }
+
+    fn homed(&self) -> Self {
+        self.with_handle(ClusterPresence { homed: true, ..self.handle().clone() })
+    }
+
+    fn owned(&self) -> Self {
+        self.with_handle(self.handle().scoped(|_| Owner::NODE))
+    }
+
+    fn session(&self) -> Self {
+        self.with_handle(self.handle().scoped(|state| state.replica.open_session()))
+    }
+}
