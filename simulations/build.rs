@@ -11,7 +11,10 @@ const SOURCES: [&str; 6] = ["../Cargo.lock", "../Cargo.toml", "../cluster", "../
 fn main() {
     println!("cargo:rerun-if-env-changed=HEADCOUNT_COMMIT");
     let told = std::env::var("HEADCOUNT_COMMIT").ok().filter(|commit| !commit.is_empty());
-    println!("cargo:rustc-env=HEADCOUNT_COMMIT={}", told.or_else(commit).unwrap_or_else(|| "unknown".to_owned()));
+    if let Some(told) = told {
+        return println!("cargo:rustc-env=HEADCOUNT_COMMIT={told}");
+    }
+    println!("cargo:rustc-env=HEADCOUNT_COMMIT={}", commit().as_deref().unwrap_or("unknown"));
     // Where git says what is checked out, and all that may differ from it.
     let of_git = ["HEAD", "logs/HEAD", "index"].into_iter().filter_map(|file| git(&["rev-parse", "--git-path", file]));
     for path in of_git.chain(SOURCES.map(str::to_owned)).filter(|path| Path::new(path).exists()) {
@@ -22,7 +25,8 @@ fn main() {
 /// The commit, and whether the sources are something else by now.
 fn commit() -> Option<String> {
     let commit = git(&["rev-parse", "--short=12", "HEAD"])?;
-    let mut status = vec!["status", "--porcelain", "--"];
+    // Without the flag git rewrites its index, and cargo then builds everything that depends on this again.
+    let mut status = vec!["--no-optional-locks", "status", "--porcelain", "--"];
     status.extend(SOURCES);
     let is_changed = !git(&status)?.is_empty();
     Some(if is_changed { format!("{commit}, with changes that are not committed") } else { commit })
