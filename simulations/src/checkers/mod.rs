@@ -1,6 +1,6 @@
 //! Checkers: what every history must keep, judged from the history and nothing else.
 //!
-//! One file for each promise of the README and of DESIGN section 10. Each says at its head what exactly is promised,
+//! One file for each promise of `docs/guarantees.md`. Each says at its head what exactly is promised,
 //! what it leaves out and why. A checker judges what the history determines and is silent on the rest: `judged` says on
 //! how much it had a say, so that silence is seen. Each is shown to reject false histories in its tests, because a
 //! checker that accepts everything looks like one that works.

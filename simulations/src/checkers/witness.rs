@@ -1,4 +1,4 @@
-//! G5: what is shown at the end is what section 5 of the design makes of what was written, and an order of the commands
+//! G5: what is shown at the end is what the rules of merging make of what was written, and an order of the commands
 //! on one Redis explains it; and what a local command answered is what its node had seen.
 //!
 //! Of each operation it is known which others its author knew. Three things follow, and are judged:

@@ -1,4 +1,4 @@
-//! One key as DESIGN section 5 has it: what is there once some operations are known, given which of them had observed
+//! One key as the manual has it: what is there once some operations are known, given which of them had observed
 //! which.
 //!
 //! A write is there unless an operation that had observed it took it away. For members of sets and elements of lists
