@@ -1,7 +1,8 @@
 //! What the cluster counts of itself, for metrics and for tests.
 //!
 //! Counters only grow, from the start of the node; `links_up`, `known_incarnations` and `clients` are gauges. They are
-//! updated where the thing happens and read as one [`ClusterStats`].
+//! updated where the thing happens and read as one [`ClusterStats`]. A row in `runtime/src/counts.rs` shows one in
+//! `STATS` and as a metric.
 
 use crate::link::handshake::Refusal;
 

@@ -1,5 +1,5 @@
 //! Holds the manual to the tree: each link leads to a file and a heading, each page is listed in the README, and the
-//! log lines that `docs/operations.md` explains exist in the code.
+//! log lines that `docs/log.md` explains exist in the code.
 
 #![allow(clippy::unwrap_used)] // all of this is a test
 
@@ -100,14 +100,14 @@ fn sources() -> String {
 
 #[test]
 fn the_log_lines_that_operators_look_up_exist() {
-    let operations = prose(&root().join("docs/operations.md"));
+    let log = prose(&root().join("docs/log.md"));
     let sources = sources();
     let mut looked_up = 0;
-    for table in operations.split("| the log says |").skip(1) {
+    for table in log.split("| the log says |").skip(1) {
         let rows = table.lines().skip(2).take_while(|line| line.starts_with('|'));
         for words in rows.filter_map(|row| row.split('`').nth(1)) {
             looked_up += 1;
-            assert!(sources.contains(words), "docs/operations.md explains a log line that is not in the code: {words}");
+            assert!(sources.contains(words), "docs/log.md explains a log line that is not in the code: {words}");
         }
     }
     assert!(looked_up > 10, "the tables of log lines were found");

@@ -56,8 +56,6 @@ pub mod reply;
 mod rows;
 pub mod stats;
 mod store;
-#[cfg(test)]
-mod structure;
 mod told;
 pub mod track;
 pub mod values;

@@ -1,4 +1,4 @@
-//! Numbers about a node, for its operators.
+//! Numbers about a node, for its operators. A row in `runtime/src/counts.rs` shows one in `STATS` and as a metric.
 
 /// Counters and gauges of a node's data and topics. A counter starts at zero with the node and only grows; a gauge is
 /// the value now.

@@ -114,17 +114,20 @@
 //! ```
 //!
 //! # Layout
-//! - [`node`]: [`Node`], its builder, readiness, leaving
+//! A part uses only parts that stand before it here.
+//! - `names`: one name or several
 //! - `requests`: [`Requests`], questions from node to node
-//! - `socketio`: `HeadcountAdapter`, for servers of the crate `socketioxide` (feature `socketioxide`)
-//! - `rooms`: [`Rooms`], the sockets of all nodes by rooms, and [`Emitter`], which reaches them from outside
-//! - `clients`: how processes that are no nodes ask a node for something, [`RemoteConsole`] among them; `console`: what
-//!   an operator asks
-//! - `backend`: other places to keep the data: `RedisPresence` and `RedisNode` (feature `redis`)
-//! - `http`: what a node tells over HTTP (feature `http`)
-//! - `figures`: its metrics, for scrapers and for the crate `metrics` (feature `metrics`)
+//! - `clients`: how processes that are no nodes ask a node for something, [`RemoteConsole`] among them
+//! - `backend`: other places to keep the data: `RedisPresence`
 //! - [`config`]: settings from a file, the environment and flags
-//! - `bin/headcount`: the program, with its console and its demo
+//! - `rooms`: [`Rooms`], the sockets of all nodes by rooms, and [`Emitter`], which reaches them from outside
+//! - `socketio`: `HeadcountAdapter`, for servers of the crate `socketioxide`
+//! - [`node`]: [`Node`] and its builder; `backend/redis/node.rs`: the same over a Redis
+//! - `counts`: the names of a node's counters and gauges; `figures`: its metrics
+//! - `console`: what an operator asks
+//! - `http`: what a node tells over HTTP
+//! - `start`: the node's thread, which puts all of them together
+//! - `bin`: the program, with its console and its demo
 //!
 //! The data and the topics live in the crate `headcount-presence`, membership and links in `headcount-cluster`. This
 //! crate exports all that their users need.
@@ -135,15 +138,18 @@ mod clients;
 pub mod config;
 #[doc(hidden)] // for the program
 pub mod console;
+mod counts;
 #[cfg(any(feature = "http", feature = "metrics"))]
 mod figures;
 #[cfg(feature = "http")]
 mod http;
+mod names;
 pub mod node;
 mod requests;
 mod rooms;
 #[cfg(feature = "socketioxide")]
 mod socketio;
+mod start;
 
 #[cfg(feature = "redis")]
 pub use backend::redis::{
@@ -165,14 +171,14 @@ pub use headcount_presence::{
 };
 #[cfg(feature = "http")]
 pub use http::LastWarnings;
+pub use names::Names;
 pub use node::{
     ClusterPresence, LeaveReport, MemberEvent, Members, Node, NodeBuilder, NodeError, NodeStats, Ready, ReadyBy,
     StopReason,
 };
 pub use requests::{Asked, Replies, RequestError, Requests, ServeError, Serving};
 pub use rooms::{
-    Acks, Emitter, Names, Packet, RoomChange, RoomChanges, Rooms, RoomsError, Selection, Socket, SocketEvent,
-    SocketInfo,
+    Acks, Emitter, Packet, RoomChange, RoomChanges, Rooms, RoomsError, Selection, Socket, SocketEvent, SocketInfo,
 };
 #[cfg(feature = "socketioxide")]
 pub use socketio::{Acknowledgements, HeadcountAdapter, SocketIoError, SocketIoState};

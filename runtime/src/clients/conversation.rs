@@ -23,7 +23,7 @@ const HEARTBEAT: Duration = Duration::from_secs(2);
 const SILENCE: Duration = Duration::from_secs(10);
 
 /// One end of a connection.
-pub(super) struct Conversation {
+pub(crate) struct Conversation {
     reader: ReadHalf<Box<dyn Stream>>,
     writer: WriteHalf<Box<dyn Stream>>,
     decoder: FrameDecoder,
@@ -40,11 +40,11 @@ pub(super) struct Conversation {
 
 /// The place behind a message in all that this end has said.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Mark(u64);
+pub(crate) struct Mark(u64);
 
 /// Why a conversation is over.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum End {
+pub(crate) enum End {
     #[error("the other side closed the connection")]
     Closed,
     #[error("the other side has said goodbye")]
@@ -64,7 +64,7 @@ impl From<FrameError> for End {
 }
 
 impl Conversation {
-    pub(super) fn new(stream: Box<dyn Stream>, max_frame_bytes: usize, max_unsent: usize) -> Self {
+    pub(crate) fn new(stream: Box<dyn Stream>, max_frame_bytes: usize, max_unsent: usize) -> Self {
         let (reader, writer) = tokio::io::split(stream);
         Self {
             reader,
@@ -80,28 +80,28 @@ impl Conversation {
     }
 
     /// Says a message, given in parts. It goes out while this end hears.
-    pub(super) fn say(&mut self, parts: &[&[u8]]) -> Mark {
+    pub(crate) fn say(&mut self, parts: &[&[u8]]) -> Mark {
         self.put(Class::Stream, parts);
         Mark(self.sent + self.unsent.len() as u64)
     }
 
     /// Whether all bytes up to this place have left this process. Before, the other end cannot have the message.
-    pub(super) fn has_sent(&self, mark: Mark) -> bool {
+    pub(crate) fn has_sent(&self, mark: Mark) -> bool {
         self.sent >= mark.0
     }
 
     /// Bytes that have not left this process.
-    pub(super) fn unsent(&self) -> usize {
+    pub(crate) fn unsent(&self) -> usize {
         self.unsent.len()
     }
 
     /// Says that this end leaves: it answers what comes yet, and the other end should ask for no more.
-    pub(super) fn say_goodbye(&mut self) {
+    pub(crate) fn say_goodbye(&mut self) {
         self.put(Class::Control, &[&ControlFrame::Goodbye.payload()]);
     }
 
     /// The next message, or `None` for a goodbye. Writes meanwhile what is to be said. Safe to cancel: nothing is lost.
-    pub(super) async fn hear(&mut self) -> Result<Option<Bytes>, End> {
+    pub(crate) async fn hear(&mut self) -> Result<Option<Bytes>, End> {
         loop {
             let reads = self.unsent.len() < self.max_unsent;
             if reads && let Some((class, payload)) = self.decoder.next_frame()? {

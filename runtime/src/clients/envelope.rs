@@ -8,25 +8,25 @@ use serde::{Deserialize, Serialize};
 
 /// What stands before the value of a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Question {
+pub(crate) struct Question {
     /// What the client calls it.
-    pub(super) number: u64,
+    pub(crate) number: u64,
     /// How long the reply is waited for, in milliseconds.
-    pub(super) within_ms: u64,
+    pub(crate) within_ms: u64,
     /// What is asked for.
-    pub(super) name: String,
+    pub(crate) name: String,
 }
 
 /// What stands before the value of a reply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Answer {
+pub(crate) struct Answer {
     /// The number of the request.
-    pub(super) number: u64,
-    pub(super) outcome: Outcome,
+    pub(crate) number: u64,
+    pub(crate) outcome: Outcome,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Outcome {
+pub(crate) enum Outcome {
     /// The value follows.
     Value,
     Failed(Failure),

@@ -3,26 +3,24 @@
 //! A client has one connection to one node, and sends it numbered requests: a name, a deadline and a value. Each has
 //! one reply, a value or the reason why there is none. Which clients are let in is decided by the cluster's handshake;
 //! what a request does is the business of the part that its name belongs to, such as [`rooms`](crate::rooms).
+//! The node's side stands in `start/clients.rs`.
 //!
 //! # Layout
 //! - `conversation`: one end of a connection, the same for both sides; `envelope`: what travels before a value
-//! - `serving`: the node's side, which answers
 //! - `remote`: an operator's questions
 //! - `caller`: the client's side, which goes on at another node when its node dies; `error`: why a request has no reply
 //!
 //! Invariant: a request is sent to a second node only when the first cannot have got all of it.
 
 mod caller;
-mod conversation;
+pub(crate) mod conversation;
 pub(crate) mod envelope;
 mod error;
-mod remote;
-mod serving;
+pub(crate) mod remote;
 
 pub(crate) use self::caller::{Caller, Then};
 pub use self::error::ClientError;
 pub use self::remote::RemoteConsole;
-pub(crate) use self::serving::ServedClients;
 
 /// Requests of one client that may wait for their replies.
-const MAX_OPEN_REQUESTS: usize = 256;
+pub(crate) const MAX_OPEN_REQUESTS: usize = 256;

@@ -6,15 +6,15 @@ use bytes::Bytes;
 use headcount_cluster::Key;
 
 use super::{Caller, ClientError, Then};
-use crate::rooms::Names;
+use crate::Names;
 
 /// The name of such a request. Its value is a line, and that of its reply the text which the node's console would
 /// print.
-pub(super) const CONSOLE: &str = "console";
+pub(crate) const CONSOLE: &str = "console";
 
 /// The name of a request for lines that subscriptions of this connection have brought. It is replied to when there are
 /// any.
-pub(super) const MESSAGES: &str = "console.messages";
+pub(crate) const MESSAGES: &str = "console.messages";
 
 /// How long a reply is waited for: a pop may wait for an element as long as it likes.
 const WITHIN: Duration = Duration::from_hours(24);

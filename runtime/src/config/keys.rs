@@ -4,7 +4,7 @@
 //! A file has one key a line; empty lines and those that begin with `#` say nothing. What cannot be read is told once,
 //! and the keys stay as they were.
 
-use std::sync::Weak;
+use std::sync::Arc;
 use std::time::Duration;
 
 use headcount_cluster::{Key, Keyring, NodeId};
@@ -21,15 +21,14 @@ pub(super) fn read(file: &str) -> Result<Vec<Key>, String> {
     keys.collect()
 }
 
-/// Uses the keys of a file as long as somebody has the keyring.
+/// Uses the keys of a file whenever it changes.
 #[allow(clippy::disallowed_methods)] // no simulation has a file
-pub(crate) async fn follow(node: NodeId, file: String, keyring: Weak<Keyring>) {
+pub(crate) async fn follow(node: NodeId, file: String, keyring: Arc<Keyring>) {
     let mut told = read(&file);
     loop {
         tokio::time::sleep(PAUSE).await;
         let again = file.clone();
         let Ok(now) = tokio::task::spawn_blocking(move || read(&again)).await else { return };
-        let Some(keyring) = keyring.upgrade() else { return };
         if now == told {
             continue;
         }

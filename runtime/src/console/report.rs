@@ -111,67 +111,7 @@ pub fn state_name(state: MemberState) -> &'static str {
 
 /// A line `name:value` for each count, as Redis's `INFO` has them.
 pub fn stats(stats: &NodeStats) -> String {
-    let (presence, cluster) = (&stats.presence, &stats.cluster);
-    let owned: usize = presence.owned_rows.iter().map(|(_, rows)| rows).sum();
-    let mut text = String::new();
-    let mut line = |name: &str, value: u64| {
-        // Writing to a `String` cannot fail.
-        let _ = writeln!(text, "{name}:{value}");
-    };
-    line("keys", presence.keys as u64);
-    line("rows", presence.rows as u64);
-    line("memory_bytes", presence.memory_bytes as u64);
-    line("memory_limit", presence.memory_limit as u64);
-    line("owned_rows", owned as u64);
-    line("type_conflicts", presence.type_conflicts as u64);
-    line("origins", presence.origins as u64);
-    line("subscriptions", presence.subscriptions as u64);
-    line("watches", presence.watches as u64);
-    line("oplog_bytes", presence.oplog_bytes as u64);
-    line("open_calls", presence.open_calls as u64);
-    line("calls_to_try_again", presence.calls_to_try_again);
-    line("calls_of_unknown_outcome", presence.calls_of_unknown_outcome);
-    line("queued_bytes", presence.queued_bytes as u64);
-    line("unconfirmed_ops", presence.unconfirmed_ops);
-    line("local_ops", presence.local_ops);
-    line("remote_ops", presence.remote_ops);
-    line("duplicate_ops", presence.duplicate_ops);
-    line("repaired_ops", presence.repaired_ops);
-    line("repaired_bytes", presence.repaired_bytes);
-    line("snapshots_loaded", presence.snapshots_loaded);
-    line("snapshots_served", presence.snapshots_served);
-    line("snapshot_bytes_served", presence.snapshot_bytes_served);
-    line("messages_published", presence.messages_published);
-    line("messages_delivered", presence.messages_delivered);
-    line("messages_dropped", presence.messages_dropped);
-    line("changes_missed", presence.changes_missed);
-    line("garbage_frames", presence.garbage_frames + cluster.garbage_frames);
-    line("clocks_ahead", presence.clocks_ahead);
-    line("links_up", cluster.links_up as u64);
-    line("links_lost", cluster.links_lost);
-    line("known_incarnations", cluster.known_incarnations as u64);
-    line("garbage_handshakes", cluster.garbage_handshakes);
-    line("garbage_datagrams", cluster.garbage_datagrams);
-    line("dropped_connections", cluster.dropped_connections);
-    line("refused_other_cluster", cluster.refused.other_cluster);
-    line("refused_other_setting", cluster.refused.other_setting);
-    line("refused_version", cluster.refused.incompatible_version);
-    line("refused_name_in_use", cluster.refused.name_in_use);
-    line("refused_cluster_full", cluster.refused.cluster_full);
-    line("oversized_datagrams", cluster.oversized_datagrams);
-    line("unsent_datagrams", cluster.unsent_datagrams);
-    line("bytes_in", cluster.bytes_in);
-    line("bytes_out", cluster.bytes_out);
-    line("datagrams_in", cluster.datagrams_in);
-    line("datagrams_out", cluster.datagrams_out);
-    line("reincarnations", cluster.reincarnations);
-    // New counts come here, behind the ones that programs know by their order.
-    line("clients", cluster.clients as u64);
-    line("refused_clients", cluster.refused_clients);
-    line("garbage_clients", cluster.garbage_clients);
-    line("unsealed_datagrams", cluster.unsealed_datagrams);
-    line("refused_no_key", cluster.refused.no_key);
-    text
+    crate::counts::of(stats).iter().map(|(name, value, _)| format!("{name}:{value}\n")).collect::<Vec<_>>().concat()
 }
 
 #[cfg(test)]

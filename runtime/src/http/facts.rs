@@ -72,14 +72,16 @@ impl Question {
             Self::Members => json(&members::of(node)),
             Self::Stats => json(&node.stats()),
             Self::Overview => overview(node),
-            Self::Key(name) => json(&node.inspect(name, key::MOST).map(Found::from)),
+            Self::Key(name) => {
+                json(&node.shared.read(|state, now| state.inspect(name, key::MOST, now)).map(Found::from))
+            }
         }
     }
 }
 
 fn overview(node: &Node) -> Bytes {
     let troubles = node.member_details().into_iter().filter_map(|other| members::trouble(&other));
-    let [busiest_keys, busiest_topics] = node.busiest(BUSIEST).map(|names| {
+    let [busiest_keys, busiest_topics] = node.shared.read(|state, _| state.busiest(BUSIEST)).map(|names| {
         let busy = |(name, per_second): (Bytes, f64)| Busy { name: key::text(&name, false), per_second };
         names.into_iter().map(busy).collect()
     });

@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 use tokio::task::JoinSet;
 
 use super::facts::Question;
-use crate::requests::{Exchange, Heard};
+use crate::requests::Heard;
 use crate::{MemberState, Node, RequestError};
 
 /// The name of such a request.
@@ -32,8 +32,8 @@ pub(super) enum Told {
 
 /// Answers other nodes until what is returned is dropped. On this thread, because an answer takes less time than to
 /// hand it over.
-pub(crate) fn answer_others(node: Node, exchange: Arc<Exchange>) -> JoinSet<()> {
-    let mut task = JoinSet::new();
+pub(crate) fn answer_others(node: Node) -> JoinSet<()> {
+    let (mut task, exchange) = (JoinSet::new(), Arc::clone(&node.exchange));
     task.spawn_local(async move {
         let receiver = move |heard| {
             let Heard::Request(request) = heard else { return };

@@ -16,7 +16,7 @@ mod metrics;
 mod warnings;
 
 use std::convert::Infallible;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ use tokio::time::{sleep, timeout};
 use self::facts::Question;
 pub(crate) use self::fleet::answer_others;
 pub use self::warnings::LastWarnings;
-use crate::Node;
+use crate::{Config, Node, NodeError};
 
 /// How long a connection may take.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -44,14 +44,19 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// Connections at a time; more wait for their turn.
 const MOST: usize = 32;
 
-/// Answers for a node at the first of these addresses that is free, until what is returned is dropped. All that tells
+/// Answers for a node at the first address of the setting `http` that is free, until this thread ends. All that tells
 /// of the node, but for `/health` and `/ready`, needs the token if there is one.
-pub(crate) async fn open(node: Node, listen: &[SocketAddr], token: Option<String>) -> std::io::Result<JoinSet<()>> {
-    let listener = TcpListener::bind(listen).await?;
-    tracing::info!(node = %node.me().node, "a page, /health, /ready, /metrics, /members and /stats are at http://{}", listener.local_addr()?);
-    let mut task = JoinSet::new();
-    task.spawn_local(serve(listener, Rc::new(Desk { node, token })));
-    Ok(task)
+pub(crate) fn open(node: &Node, config: &Config) -> Result<(), NodeError> {
+    let listen = config.http_addrs()?;
+    let Some((&addr, spare)) = listen.split_first() else { return Ok(()) };
+    let others = spare.last().map(|last| format!(", and as little at the ports up to {}", last.port()));
+    let failed = |reason| NodeError::Http { addr, reason: format!("{reason}{}", others.as_deref().unwrap_or("")) };
+    let listener = std::net::TcpListener::bind(&listen[..]).map_err(failed)?;
+    let listener = listener.set_nonblocking(true).and_then(|()| TcpListener::from_std(listener)).map_err(failed)?;
+    let at = listener.local_addr().map_err(failed)?;
+    tracing::info!(node = %node.me().node, "a page, /health, /ready, /metrics, /members and /stats are at http://{at}");
+    tokio::task::spawn_local(serve(listener, Rc::new(Desk { node: node.clone(), token: config.http_token.clone() })));
+    Ok(())
 }
 
 struct Desk {
@@ -92,7 +97,9 @@ impl Desk {
         }
         let path = request.uri().path();
         match path {
-            "/health" if self.node.has_stopped() => return text(StatusCode::SERVICE_UNAVAILABLE, "stopped\n"),
+            "/health" if self.node.stopped.borrow().is_some() => {
+                return text(StatusCode::SERVICE_UNAVAILABLE, "stopped\n");
+            }
             "/health" => return text(StatusCode::OK, "ok\n"),
             "/ready" if self.node.is_ready() => return text(StatusCode::OK, "ready\n"),
             "/ready" => return text(StatusCode::SERVICE_UNAVAILABLE, "joining\n"),

@@ -24,18 +24,6 @@ impl Node {
         self.shared.read(|state, _| state.given_up())
     }
 
-    /// What this node has under a key.
-    #[cfg(feature = "http")]
-    pub(crate) fn inspect(&self, key: &[u8], most: headcount_presence::Most) -> Option<headcount_presence::Inspected> {
-        self.shared.read(|state, now| state.inspect(key, most, now))
-    }
-
-    /// The keys that this node writes most, and the topics that it publishes to, with about how often in a second.
-    #[cfg(feature = "http")]
-    pub(crate) fn busiest(&self, most: usize) -> [Vec<(bytes::Bytes, f64)>; 2] {
-        self.shared.read(|state, _| state.busiest(most))
-    }
-
     /// Writes off a node that will not come back: it counts towards no majority any more. Every linked node hears of
     /// it; nodes of the first release go on counting it.
     ///

@@ -43,9 +43,7 @@ use tokio::time::Instant;
 use self::carrier::To;
 use self::envelope::Outcome;
 pub use self::error::{RequestError, ServeError};
-#[cfg(feature = "socketioxide")]
-pub(crate) use self::exchange::Receiver;
-pub(crate) use self::exchange::{Exchange, Heard};
+pub(crate) use self::exchange::{Exchange, Heard, Receiver};
 pub(crate) use self::incoming::{Incoming, Owed};
 pub(crate) use self::links::Links;
 pub use self::replies::Replies;

@@ -12,7 +12,8 @@
 //! - `sockets`: the sockets of this node, a plain value; `session`: writes what they are in
 //! - `directory`: what the rows about the sockets of all answer; `keys`: where they stand
 //! - `emitter`: the same from a process that is no node; `relay`: what its node does for it
-//! - `acks`: replies of sockets; `changes`: who joins and leaves; `names`: one name or several
+//! - `acks`: replies of sockets; `changes`: who joins and leaves
+//! - `queue`, `rounds`: orders and replies that wait, here and for `socketio`
 //!
 //! Invariant: the rows say what this node's sockets are in, because both change in the same order.
 
@@ -22,10 +23,11 @@ mod directory;
 mod done;
 mod emitter;
 mod keys;
-mod names;
 mod namespace;
 mod order;
+pub(crate) mod queue;
 mod relay;
+pub(crate) mod rounds;
 mod selection;
 mod session;
 mod socket;
@@ -42,12 +44,12 @@ pub(crate) use self::directory::Store;
 pub(crate) use self::done::Done;
 use self::namespace::Namespace;
 pub(crate) use self::namespace::Namespaces;
+use crate::Names;
 use crate::requests::{Asked, Replies, RequestError, ServeError, Serving};
 
 pub use self::acks::Acks;
 pub use self::changes::{RoomChange, RoomChanges};
 pub use self::emitter::Emitter;
-pub use self::names::Names;
 #[cfg(feature = "socketioxide")]
 pub(crate) use self::order::{Choice, Order};
 pub(crate) use self::relay::Relay;

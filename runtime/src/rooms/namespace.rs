@@ -1,12 +1,10 @@
 //! One node's part in a namespace: its own sockets, and what other nodes want of them.
 //!
-//! Orders of other nodes arrive on the node's thread and wait in a bounded queue for a task on the runtime that opened
-//! the namespace, so that a room of many thousand sockets holds up no link. Each namespace has a queue of its own. When
-//! one overflows, orders are dropped, and all its sockets hear of a gap.
+//! Each namespace has a [queue](super::queue) of its own for their orders. When it overflows, all its sockets hear of a
+//! gap.
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -15,22 +13,20 @@ use headcount_cluster::NodeId;
 use headcount_presence::Error;
 use headcount_presence::pubsub::Mailbox;
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
 
-use super::acks::{self, Acks, OpenRounds, Round};
+use super::acks::{self, Acks, Replying};
 use super::directory::{Directory, Store};
 use super::done::Done;
 use super::keys::Change;
 use super::order::{Choice, Order};
+use super::queue::Queue;
+use super::rounds::Rounds;
 use super::session::{Session, Written};
 use super::socket::{Packet, SocketEvent};
 use super::sockets::{Seat, Sockets};
 use super::{Rooms, RoomsError};
 use crate::requests::carrier::To;
 use crate::requests::{Exchange, Heard, Incoming, Requests, Serving, envelope};
-
-/// Orders of other nodes that may wait for a namespace.
-const MAX_QUEUED_ORDERS: usize = 16 * 1024;
 
 /// A node's namespaces, by name.
 #[derive(Debug, Default)]
@@ -63,7 +59,7 @@ pub(crate) struct Namespace {
     pub(super) topic: String,
     pub(super) exchange: Arc<Exchange>,
     pub(super) directory: Directory,
-    pub(super) acks: Arc<Mutex<OpenRounds>>,
+    pub(super) rounds: Arc<Rounds>,
     sockets: Mutex<Sockets>,
     /// Held for as long as this is; set once this can be reached.
     serving: OnceLock<[Serving; 2]>,
@@ -76,21 +72,15 @@ impl Namespace {
             topic: topic_of(name),
             exchange: Arc::clone(exchange),
             directory: Directory::new(store, me, name),
-            acks: Arc::default(),
+            rounds: Arc::default(),
             sockets: Mutex::default(),
             serving: OnceLock::new(),
         });
-        let (queue, queued) = mpsc::channel(MAX_QUEUED_ORDERS);
-        let dropped = Arc::new(AtomicU64::new(0));
-        tokio::spawn(work(Arc::downgrade(&namespace), queued, Arc::clone(&dropped)));
-        let receiver = Arc::new(move |heard| {
-            if queue.try_send(heard).is_err() {
-                dropped.fetch_add(1, Ordering::Relaxed);
-            }
-        });
+        let (queue, put) = Queue::open(name.to_owned());
+        tokio::spawn(work(Arc::downgrade(&namespace), queue));
         // Replies first: a node that gets an order knows where those of its sockets go.
-        let acks = acks::receive(exchange, name, &namespace.acks).await?;
-        let serving = [acks, exchange.serve(&namespace.topic, receiver).await?];
+        let acks = exchange.serve(&acks::topic_of(name), Arc::clone(&namespace.rounds).receiver()).await?;
+        let serving = [acks, exchange.serve(&namespace.topic, Arc::new(put)).await?];
         // It was made a moment ago, and nobody else can set it.
         let _ = namespace.serving.set(serving);
         Ok(namespace)
@@ -214,13 +204,11 @@ impl Namespace {
             // This node asks itself as it asks the others.
             nodes.push(self.directory.me.clone());
         }
-        let (round, replies) = self.acks.lock().begin();
-        let order = Order::Ask { choice: choice.clone(), from, round };
-        let value = Bytes::from([&envelope::seal(&order)[..], packet].concat());
-        let nodes = self.requests().within(within).ask_bytes_of(to, &self.topic, value);
-        let nodes = nodes.inspect_err(|_| self.acks.lock().end(round))?;
-        let mut acks = Acks { namespace: Arc::clone(self), number: round, expected: 0, replies, nodes, ended: false };
-        acks.expected = self.ids_here(&choice).len();
+        let round = self.rounds.begin(|round| {
+            let order = envelope::seal(&Order::Ask { choice: choice.clone(), from, round });
+            self.requests().within(within).ask_bytes_of(to, &self.topic, [&order[..], packet].concat().into())
+        })?;
+        let mut acks = Acks { _namespace: Arc::clone(self), expected: self.ids_here(&choice).len(), round };
         if !is_local {
             // Without an answer it is known of this node's sockets only.
             acks.expected = self.directory.ids(&choice).await.map_or(acks.expected, |ids| ids.len());
@@ -305,7 +293,7 @@ impl Namespace {
             Order::Ask { choice, from, round } => {
                 let from: Option<Arc<str>> = from.map(Into::into);
                 let asker = Some(asker).filter(|asker| asker != &self.directory.me);
-                let round = Arc::new(Round { namespace: Arc::clone(self), asker, number: round, end: Some(owed) });
+                let round = Arc::new(Replying { namespace: Arc::clone(self), asker, number: round, end: Some(owed) });
                 self.sockets.lock().for_each(&choice, |seat| {
                     let round = Some((Arc::clone(&seat.id), Arc::clone(&round)));
                     let packet = Packet { payload: packet.clone(), from: from.clone(), round };
@@ -328,15 +316,11 @@ impl Namespace {
 }
 
 /// Carries out orders until the namespace is closed.
-async fn work(namespace: Weak<Namespace>, mut queued: mpsc::Receiver<Heard>, dropped: Arc<AtomicU64>) {
-    while let Some(heard) = queued.recv().await {
+async fn work(namespace: Weak<Namespace>, mut queue: Queue<Heard>) {
+    while let Some((heard, missed)) = queue.next().await {
         let Some(namespace) = namespace.upgrade() else { return };
-        match dropped.swap(0, Ordering::Relaxed) {
-            0 => {}
-            missed => {
-                tracing::warn!(namespace = %namespace.name, missed, "this node does not keep up with what others send to its sockets; packets were dropped");
-                namespace.tell_gap(missed);
-            }
+        if missed > 0 {
+            namespace.tell_gap(missed);
         }
         match heard {
             Heard::Request(incoming) => namespace.receive(incoming),

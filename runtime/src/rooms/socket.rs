@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use headcount_presence::pubsub::{Lossy, Mailbox};
 
-use super::acks::Round;
+use super::acks::Replying;
 use super::namespace::Namespace;
 use super::sockets::Seat;
 use super::{Names, Rooms, RoomsError, Selection};
@@ -69,7 +69,7 @@ pub struct Packet {
     pub payload: Bytes,
     /// The socket that sent it; `None` when a server did.
     pub from: Option<Arc<str>>,
-    pub(super) round: Option<(Arc<str>, Arc<Round>)>,
+    pub(super) round: Option<(Arc<str>, Arc<Replying>)>,
 }
 
 impl Packet {

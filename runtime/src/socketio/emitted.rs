@@ -1,6 +1,8 @@
 //! What an [`Emitter`](crate::Emitter) wants of Socket.IO clients: the same orders that the nodes of
 //! [`Rooms`](crate::Rooms) get.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use socketioxide_core::adapter::{BroadcastFlags, BroadcastOptions, Room, SocketEmitter};
 use socketioxide_core::packet::Packet;
@@ -8,16 +10,17 @@ use socketioxide_core::parser::Parse as _;
 
 use super::HeadcountAdapter;
 use super::event::Event;
-use crate::requests::envelope;
+use crate::requests::{Incoming, envelope};
 use crate::rooms::{Choice, Done, Order};
 
 impl<E: SocketEmitter> HeadcountAdapter<E> {
     /// Does with the clients here what an emitter has ordered.
-    pub(super) fn obey(&self, order: &Bytes) -> Done {
-        match self.try_to_obey(order) {
+    pub(super) fn obey(self: Arc<Self>, order: Incoming) {
+        let done = match self.try_to_obey(&order.value) {
             Ok(clients) => Done { sockets: clients as u64, ..Done::default() },
             Err(reason) => Done { failures: vec![reason], ..Done::default() },
-        }
+        };
+        order.owed.give(envelope::seal(&done).into());
     }
 
     fn try_to_obey(&self, order: &Bytes) -> Result<usize, String> {

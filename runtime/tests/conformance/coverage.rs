@@ -27,10 +27,10 @@ const CASES: [&str; 12] = [
 /// Errors that take more than a command to bring about, and where they are tested instead.
 const ELSEWHERE: [(&str, &str); 5] = [
     ("ForeignType", include_str!("../redis/commands.rs")),
-    ("NotConfirmed", include_str!("../acknowledgement.rs")),
-    ("TryAgain", include_str!("../homes.rs")),
+    ("NotConfirmed", include_str!("../nodes/acknowledgement.rs")),
+    ("TryAgain", include_str!("../nodes/homes.rs")),
     ("OutcomeUnknown", include_str!("../../../presence-actor/src/core/tests/homed/views.rs")),
-    ("RefusedByHome", include_str!("../homes.rs")),
+    ("RefusedByHome", include_str!("../nodes/homes.rs")),
 ];
 
 /// A row of the manual's table: methods, and in which words a backend has them.

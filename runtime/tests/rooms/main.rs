@@ -8,6 +8,7 @@
 //! - `emitter`: packets from a process that is no node
 //! - `endings`: sockets, nodes and clients that end
 //! - `limits`: bad input, and very much of it
+//! - `socketio`: the adapter for `socketioxide`
 //! - `stored`: what stands in a Redis
 //! - `clients`, `backend`: what the others need
 
@@ -48,5 +49,7 @@ mod ports;
 #[allow(dead_code)] // the tests of presence over a Redis use more of it
 #[path = "../redis/server.rs"]
 mod server;
+#[cfg(feature = "socketioxide")]
+mod socketio;
 #[cfg(feature = "redis")]
 mod stored;

@@ -1,9 +1,6 @@
 //! Messages, requests, replies and packets of the longest length, between nodes with a key and without, and from an
 //! emitter.
 
-// All of this is test code, its helpers too.
-#![allow(clippy::unwrap_used)]
-
 use std::time::Duration;
 
 use bytes::Bytes;

@@ -1,7 +1,5 @@
 //! A cluster whose key is changed while it works.
 
-#![allow(clippy::unwrap_used)] // All of this is a test, what helps there too.
-
 use std::path::Path;
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! One name or several, wherever rooms or sockets are named.
+//! One name or several, wherever rooms, sockets or nodes are named.
 
 /// One name, or a list of them: `to("game-1")` and `to(["game-1", "game-2"])` both work.
 pub trait Names {

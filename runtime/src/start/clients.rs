@@ -1,4 +1,4 @@
-//! The node's side: answers the requests of clients.
+//! A node's answers to the requests of [clients](crate::clients).
 //!
 //! Each client has a task on the node's thread. A request is begun as soon as it is read, so requests of one client
 //! keep their order; their replies go out as they come. A client that sends more than it may hears so, one that does
@@ -15,11 +15,11 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::MAX_OPEN_REQUESTS;
-use super::conversation::{Conversation, End};
-use super::envelope::{Answer, Failure, Outcome, Question, Reply};
-use super::remote::{CONSOLE, MESSAGES};
 use crate::Node;
+use crate::clients::MAX_OPEN_REQUESTS;
+use crate::clients::conversation::{Conversation, End};
+use crate::clients::envelope::{Answer, Failure, Outcome, Question, Reply};
+use crate::clients::remote::{CONSOLE, MESSAGES};
 use crate::console::Session;
 use crate::requests::envelope::{open, seal};
 use crate::rooms::Relay;
@@ -34,7 +34,7 @@ const PARTING: Duration = Duration::from_secs(1);
 
 /// A node's clients. Dropping this disconnects them.
 #[derive(Debug)]
-pub(crate) struct ServedClients {
+pub(super) struct ServedClients {
     task: JoinSet<()>,
     /// Dropped when the node leaves.
     staying: watch::Sender<()>,
@@ -42,45 +42,38 @@ pub(crate) struct ServedClients {
 
 impl ServedClients {
     /// Serves these clients, on this thread.
-    pub(crate) fn serve(clients: mpsc::UnboundedReceiver<Client>, relay: Relay, node: Node) -> Self {
+    pub(super) fn serve(clients: mpsc::UnboundedReceiver<Client>, node: Node) -> Self {
         let staying = watch::Sender::new(());
         let mut task = JoinSet::new();
-        task.spawn_local(serve(clients, Desk { relay, node }, staying.subscribe()));
+        task.spawn_local(serve(clients, node, staying.subscribe()));
         Self { task, staying }
     }
 
     /// Lets no more clients in, and waits until those that are here have their replies and have gone to other nodes.
-    pub(crate) async fn part(mut self) {
+    pub(super) async fn part(mut self) {
         drop(self.staying);
         let _ = timeout(PARTING, self.task.join_next()).await;
     }
 }
 
-/// Those who do what clients ask for.
-#[derive(Clone)]
-struct Desk {
-    relay: Relay,
-    node: Node,
-}
-
-async fn serve(mut clients: mpsc::UnboundedReceiver<Client>, desk: Desk, mut staying: watch::Receiver<()>) {
+async fn serve(mut clients: mpsc::UnboundedReceiver<Client>, node: Node, mut staying: watch::Receiver<()>) {
     let mut serving = JoinSet::new();
     loop {
         tokio::select! {
             biased;
             _ = staying.changed() => break,
             Some(_) = serving.join_next() => {}
-            Some(client) = clients.recv() => drop(serving.spawn_local(attend(client, desk.clone(), staying.clone()))),
+            Some(client) = clients.recv() => drop(serving.spawn_local(attend(client, node.clone(), staying.clone()))),
         }
     }
     drop(clients);
     while serving.join_next().await.is_some() {}
 }
 
-async fn attend(client: Client, desk: Desk, staying: watch::Receiver<()>) {
+async fn attend(client: Client, node: Node, staying: watch::Receiver<()>) {
     let Client { stream, addr, max_frame_bytes, place, .. } = client;
     let mut conversation = Conversation::new(stream, max_frame_bytes, MAX_UNSENT_BYTES);
-    match converse(&mut conversation, max_frame_bytes, &desk, staying).await {
+    match converse(&mut conversation, max_frame_bytes, &node, staying).await {
         End::Garbage(reason) => {
             place.count_garbage();
             tracing::warn!(%addr, "this node closes the connection with a client at {addr}: {reason}");
@@ -92,10 +85,11 @@ async fn attend(client: Client, desk: Desk, staying: watch::Receiver<()>) {
 async fn converse(
     conversation: &mut Conversation,
     max_frame_bytes: usize,
-    desk: &Desk,
+    node: &Node,
     mut staying: watch::Receiver<()>,
 ) -> End {
-    let console = Arc::new(Session::new(desk.node.clone()));
+    let console = Arc::new(Session::new(node.clone()));
+    let relay = Relay::new(node.me().node, node.presence(), &node.exchange);
     let mut answers = FuturesUnordered::new();
     let mut is_leaving = false;
     loop {
@@ -121,7 +115,7 @@ async fn converse(
             Err(error) => return End::Garbage(format!("it sent what is no request: {error}")),
         };
         if answers.len() < MAX_OPEN_REQUESTS {
-            let answer = answer(&desk.relay, &console, &name, &value, Duration::from_millis(within_ms));
+            let answer = answer(&relay, &console, &name, &value, Duration::from_millis(within_ms));
             answers.push(answer.map(move |reply| (number, reply)));
         } else {
             let reason = format!("{MAX_OPEN_REQUESTS} requests of this client are open, which is the limit");

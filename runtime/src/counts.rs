@@ -1,0 +1,90 @@
+//! The names under which operators find a node's counters and gauges: in `STATS`, and some as metrics too.
+//!
+//! A new count is a field of [`Stats`](crate::Stats) or [`ClusterStats`](crate::ClusterStats), and a row at the end of
+//! the table here: programs know the released rows by their order. Metrics follow Prometheus' conventions: the unit
+//! stands in the name, and a metric that only grows ends in `_total`. A name that was released stays.
+
+use crate::NodeStats;
+
+/// The name in `STATS`, the value, and the name and help of the metric where there is one.
+pub(crate) type Count = (&'static str, u64, Option<(&'static str, &'static str)>);
+
+macro_rules! counts {
+    ($($name:ident = $value:expr $(=> $metric:ident $help:literal)?,)*) => {
+        vec![$((stringify!($name), $value as u64, None$(.or(Some((stringify!($metric), $help))))?)),*]
+    };
+}
+
+pub(crate) fn of(NodeStats { presence, cluster }: &NodeStats) -> Vec<Count> {
+    counts! {
+        keys = presence.keys => headcount_keys "Keys that hold something, hidden ones included.",
+        rows = presence.rows => headcount_rows "Rows of all keys, hidden ones included.",
+        memory_bytes = presence.memory_bytes => headcount_memory_bytes
+            "What keys and rows take, as the node accounts for them.",
+        memory_limit = presence.memory_limit => headcount_memory_limit_bytes
+            "The cap of headcount_memory_bytes, beyond which writes that may add data fail.",
+        owned_rows = presence.owned_rows.iter().map(|(_, rows)| rows).sum::<usize>(),
+        type_conflicts = presence.type_conflicts,
+        origins = presence.origins => headcount_origins "Incarnations of nodes that this node keeps track of.",
+        subscriptions = presence.subscriptions => headcount_subscriptions "Local subscriptions.",
+        watches = presence.watches => headcount_watches "Local watches of keys and prefixes.",
+        oplog_bytes = presence.oplog_bytes => headcount_oplog_bytes
+            "Operations that are kept for peers which may have missed them.",
+        open_calls = presence.open_calls => headcount_open_calls
+            "Calls to keys' homes and blocked pops that are open here.",
+        calls_to_try_again = presence.calls_to_try_again => headcount_calls_to_try_again_total
+            "Calls to keys' homes that failed without effect.",
+        calls_of_unknown_outcome = presence.calls_of_unknown_outcome => headcount_calls_of_unknown_outcome_total
+            "Calls to keys' homes that may or may not have been carried out.",
+        queued_bytes = presence.queued_bytes => headcount_queued_bytes "Messages in the longest queue to a peer.",
+        unconfirmed_ops = presence.unconfirmed_ops => headcount_unconfirmed_operations
+            "Own operations that the slowest live peer has not confirmed.",
+        local_ops = presence.local_ops => headcount_local_operations_total "Operations written here.",
+        remote_ops = presence.remote_ops => headcount_remote_operations_total "Operations of peers applied here.",
+        duplicate_ops = presence.duplicate_ops,
+        repaired_ops = presence.repaired_ops => headcount_repaired_operations_total
+            "Operations served to peers that had missed them.",
+        repaired_bytes = presence.repaired_bytes,
+        snapshots_loaded = presence.snapshots_loaded => headcount_snapshots_loaded_total "Snapshots loaded.",
+        snapshots_served = presence.snapshots_served => headcount_snapshots_served_total "Snapshots served.",
+        snapshot_bytes_served = presence.snapshot_bytes_served,
+        messages_published = presence.messages_published => headcount_messages_published_total
+            "Messages published here.",
+        messages_delivered = presence.messages_delivered => headcount_messages_delivered_total
+            "Messages handed to local subscriptions.",
+        messages_dropped = presence.messages_dropped => headcount_messages_dropped_total
+            "Messages dropped because a peer or a subscriber was too slow.",
+        changes_missed = presence.changes_missed => headcount_changes_missed_total
+            "Changes dropped because a watcher was too slow.",
+        garbage_frames = presence.garbage_frames + cluster.garbage_frames,
+        clocks_ahead = presence.clocks_ahead,
+        links_up = cluster.links_up => headcount_links "Links with other nodes.",
+        links_lost = cluster.links_lost => headcount_links_lost_total "Links that ended.",
+        known_incarnations = cluster.known_incarnations => headcount_known_incarnations
+            "Incarnations that gossip knows. From 500 on the cluster takes no new node.",
+        garbage_handshakes = cluster.garbage_handshakes => headcount_garbage_handshakes_total
+            "Connections that did not begin as a node's or a client's does.",
+        garbage_datagrams = cluster.garbage_datagrams,
+        dropped_connections = cluster.dropped_connections,
+        refused_other_cluster = cluster.refused.other_cluster,
+        refused_other_setting = cluster.refused.other_setting,
+        refused_version = cluster.refused.incompatible_version,
+        refused_name_in_use = cluster.refused.name_in_use,
+        refused_cluster_full = cluster.refused.cluster_full,
+        oversized_datagrams = cluster.oversized_datagrams,
+        unsent_datagrams = cluster.unsent_datagrams,
+        bytes_in = cluster.bytes_in => headcount_received_bytes_total "Bytes that came on links.",
+        bytes_out = cluster.bytes_out => headcount_sent_bytes_total "Bytes that were sent on links.",
+        datagrams_in = cluster.datagrams_in,
+        datagrams_out = cluster.datagrams_out,
+        reincarnations = cluster.reincarnations => headcount_reincarnations_total
+            "Times that this node came back under a new incarnation.",
+        clients = cluster.clients => headcount_clients "Clients that are connected.",
+        refused_clients = cluster.refused_clients,
+        garbage_clients = cluster.garbage_clients,
+        unsealed_datagrams = cluster.unsealed_datagrams => headcount_unsealed_datagrams_total
+            "Datagrams that no key of the cluster has opened.",
+        refused_no_key = cluster.refused.no_key => headcount_refused_without_key_total
+            "Connections of processes without a key of the cluster, or with another.",
+    }
+}

@@ -1,0 +1,109 @@
+//! How the start and the end of a node went.
+
+use std::fmt;
+use std::net::SocketAddr;
+
+use headcount_cluster::{Member, NodeId, StartError};
+use headcount_presence::ReadyBy;
+
+use crate::config::ConfigError;
+
+/// How a node became ready.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Ready {
+    /// From a peer, as the first node, or alone.
+    pub how: ReadyBy,
+}
+
+impl fmt::Display for Ready {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.how.fmt(f)
+    }
+}
+
+/// How a graceful leave went.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LeaveReport {
+    /// The peers that confirmed the goodbye, sorted. They have dropped what this node owned.
+    pub confirmed: Vec<NodeId>,
+    /// The members that did not confirm it, sorted. They learn it by gossip, or when the grace time is over.
+    pub unconfirmed: Vec<NodeId>,
+    /// How many of this node's last writes no other node had confirmed when the goodbye began. A peer that confirmed
+    /// the goodbye may have them.
+    pub unheard_writes: u64,
+}
+
+impl fmt::Display for LeaveReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { confirmed, unconfirmed, unheard_writes } = self;
+        write!(f, "left; {} of {} members confirmed", confirmed.len(), confirmed.len() + unconfirmed.len())?;
+        if let Some(first) = unconfirmed.first() {
+            write!(f, "; not confirmed: {first}")?;
+        }
+        unconfirmed.iter().skip(1).try_for_each(|node| write!(f, ", {node}"))?;
+        if confirmed.is_empty() && !unconfirmed.is_empty() && *unheard_writes > 0 {
+            write!(
+                f,
+                "; the last writes of this node ({unheard_writes}) may be lost: no other node has confirmed them"
+            )?;
+        }
+        Ok(())
+    }
+}
+
+/// Why a node stopped by itself.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StopReason {
+    /// Another live process has taken this node's name.
+    Superseded {
+        /// The process that has it.
+        by: Member,
+    },
+    /// The node's thread ended without a known reason.
+    Failed,
+}
+
+impl fmt::Display for StopReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Superseded { by } => write!(
+                f,
+                "another live process has the name {}: it runs at {} (incarnation {}); give one of the two another name. Writes \
+                 that this node had not yet sent to other nodes are lost",
+                by.node, by.addr, by.incarnation
+            ),
+            Self::Failed => f.write_str("the node's thread has ended; its log says why"),
+        }
+    }
+}
+
+/// Why a node could not start, or no longer runs.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum NodeError {
+    /// A setting is invalid.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// The node could not join the cluster, or could not listen.
+    #[error(transparent)]
+    Start(#[from] StartError),
+    /// The backend, for example a Redis, refuses the node or cannot be reached.
+    #[cfg(feature = "redis")]
+    #[error("{0}")]
+    Backend(#[from] headcount_presence::Error),
+    /// The node could not answer HTTP at its address.
+    #[error("`http` is {addr}, where this node cannot listen: {reason}; another process may have the port")]
+    Http {
+        /// The address.
+        addr: SocketAddr,
+        /// What the system says.
+        reason: String,
+    },
+    /// The system could not start a thread or an event loop for the node.
+    #[error("the node's thread could not be started: {0}")]
+    Thread(String),
+    /// The node has stopped.
+    #[error("the node has stopped: {0}")]
+    Stopped(StopReason),
+}

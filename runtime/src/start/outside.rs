@@ -1,0 +1,55 @@
+//! What a node has to do with besides its cluster: strangers, its file of keys, HTTP.
+//!
+//! Only a node with a thread of its own has these, and their tasks end with that thread.
+
+use std::sync::Arc;
+
+use headcount_cluster::{ClusterConfig, KeyMode, Keyring, Member};
+use tracing::warn;
+
+use crate::config::{Config, keys};
+use crate::node::{Node, NodeError};
+
+pub(super) struct Outside {
+    config: Config,
+    /// Whether other machines reach the node.
+    is_exposed: bool,
+    keyring: Option<Arc<Keyring>>,
+}
+
+impl Outside {
+    pub(super) fn new(config: Config, cluster: &ClusterConfig) -> Self {
+        let is_exposed = !cluster.listen.ip().is_loopback() || !cluster.advertise.ip().is_loopback();
+        Self { config, is_exposed, keyring: cluster.keyring.clone() }
+    }
+
+    /// Begins, once the node listens.
+    #[cfg_attr(not(feature = "http"), allow(clippy::unnecessary_wraps))]
+    pub(super) fn attend(self, node: &Node) -> Result<(), NodeError> {
+        if self.is_exposed {
+            self.warn_of_strangers(&node.me());
+        }
+        if let (Some(file), Some(keyring)) = (&self.config.keys_file, self.keyring) {
+            tokio::task::spawn_local(keys::follow(node.me().node, file.clone(), keyring));
+        }
+        #[cfg(feature = "http")]
+        crate::http::open(node, &self.config)?;
+        Ok(())
+    }
+
+    /// Says so when others than the owner of the cluster can take part.
+    fn warn_of_strangers(&self, me: &Member) {
+        match self.keyring.as_ref().map(|keyring| keyring.mode()) {
+            None => warn!(
+                node = %me.node,
+                "this node has no key, so everybody who reaches {} can join, read and write everything; set `keys` (`headcount keygen` makes one)",
+                me.addr
+            ),
+            Some(KeyMode::Accept | KeyMode::Send) => warn!(
+                node = %me.node,
+                "this node takes part with those who have no key too, because of its `key_mode`; leave that out as soon as all nodes have the key"
+            ),
+            Some(KeyMode::Require) => {}
+        }
+    }
+}

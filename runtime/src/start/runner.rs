@@ -1,0 +1,83 @@
+//! What the node's thread does while the node runs: it passes the actor's events on to handles, and carries out their
+//! orders to leave or stop.
+
+use std::time::Duration;
+
+use headcount_cluster::Cluster;
+use headcount_presence::actor::PresenceEvent;
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, MissedTickBehavior};
+
+use super::clients::ServedClients;
+use crate::node::{FLUSH_INTERVAL, LEAVE_DEADLINE, LeaveReport, Node, Order, ReadyBy, StopReason};
+
+pub(super) struct Runner {
+    pub(super) cluster: Cluster,
+    pub(super) node: Node,
+    pub(super) ready: watch::Sender<Option<ReadyBy>>,
+    pub(super) stopped: watch::Sender<Option<StopReason>>,
+    /// From when the node is ready: without the cluster's data it cannot answer for the cluster.
+    pub(super) clients: Option<ServedClients>,
+}
+
+impl Runner {
+    pub(super) async fn follow(
+        mut self,
+        mut told: mpsc::UnboundedReceiver<PresenceEvent>,
+        mut ordered: mpsc::Receiver<Order>,
+        gossip_interval: Duration,
+    ) {
+        let mut refresh = tokio::time::interval(gossip_interval);
+        refresh.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                biased;
+                order = ordered.recv() => {
+                    match order {
+                        Some(Order::Leave(report)) => drop(report.send(self.leave().await)),
+                        Some(Order::Stop) | None => {}
+                    }
+                    return;
+                }
+                event = told.recv() => {
+                    let Some(event) = event else { return };
+                    if let Some(reason) = self.note(event) {
+                        self.stopped.send_replace(Some(reason));
+                        return;
+                    }
+                }
+                _ = refresh.tick() => self.node.view.refresh(&self.cluster),
+            }
+        }
+    }
+
+    /// Takes note of an event of the actor. Returns the reason when the node must stop.
+    fn note(&mut self, event: PresenceEvent) -> Option<StopReason> {
+        match event {
+            PresenceEvent::Ready(by) => {
+                self.ready.send_replace(Some(by));
+                self.clients.get_or_insert_with(|| ServedClients::serve(self.cluster.clients(), self.node.clone()));
+            }
+            PresenceEvent::Member { member, state, reason } => self.node.view.note_member(member, state, reason),
+            PresenceEvent::DeclareGone(origin, reason) => self.cluster.declare_gone(origin, reason),
+            PresenceEvent::Reincarnated(me) => self.node.view.note_me(me),
+            PresenceEvent::Superseded(by) => return Some(StopReason::Superseded { by }),
+        }
+        None
+    }
+
+    async fn leave(mut self) -> LeaveReport {
+        let flushed_by = Instant::now() + LEAVE_DEADLINE / 2;
+        if let Some(clients) = self.clients.take() {
+            clients.part().await;
+        }
+        self.node.exchange.close();
+        self.node.shared.write(|state, _| state.close());
+        while !self.node.shared.read(|state, _| state.is_flushed()) && Instant::now() < flushed_by {
+            tokio::time::sleep(FLUSH_INTERVAL).await;
+        }
+        let parting = self.cluster.leave(LEAVE_DEADLINE / 2).await;
+        let unheard_writes = self.node.shared.read(|state, _| state.unheard());
+        LeaveReport { confirmed: parting.confirmed, unconfirmed: parting.unconfirmed, unheard_writes }
+    }
+}

@@ -1,0 +1,40 @@
+//! The adapter for `socketioxide`, with clients that have no connection. `examples/chat/` has real ones.
+
+use engineioxide::Packet;
+use futures::StreamExt as _;
+use futures::stream::FusedStream as _;
+use headcount::{HeadcountAdapter, Limits};
+use socketioxide::SocketIo;
+
+use crate::nodes::{nodes, until};
+
+#[tokio::test]
+async fn acknowledgements_know_that_they_have_ended_right_after_the_last() {
+    let nodes = nodes::<2>(Limits::default()).await;
+    let mut servers = Vec::new();
+    for node in &nodes {
+        let (_, io) = SocketIo::builder().with_adapter::<HeadcountAdapter<_>>(node.socketio()).build_layer();
+        io.ns("/", async || ());
+        servers.push(io);
+    }
+    let mut clients = Vec::new();
+    for server in [0, 1, 1] {
+        let (say, mut hear) = servers[server].new_dummy_sock("/", ()).await;
+        hear.recv().await.expect("the server greets");
+        clients.push((say, hear));
+    }
+    until("the servers meet", || nodes.iter().all(|node| node.requests().nodes("socketio:/").len() == 2)).await;
+    // Once a client of the other server is the last, once this server's.
+    for (id, order) in [(1, [0, 1, 2]), (2, [2, 1, 0])] {
+        let mut acks = servers[0].emit_with_ack::<_, usize>("asked", &()).await.unwrap();
+        for client in order {
+            assert!(!acks.is_terminated());
+            let (say, hear) = &mut clients[client];
+            hear.recv().await.expect("the client is asked");
+            say.send(Packet::Message(format!("3{id}[{client}]").into())).await.unwrap();
+            assert_eq!(acks.next().await.unwrap().1.unwrap(), client);
+        }
+        assert!(acks.is_terminated());
+        assert!(acks.next().await.is_none());
+    }
+}
