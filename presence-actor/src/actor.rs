@@ -2,7 +2,7 @@
 //!
 //! It decides nothing. Cluster events and frames go into the core in the order in which they come; whenever the core
 //! may have something to say and a link has room, frames go out. Work that would hold readers up is done in slices,
-//! with the mailbox's other messages in between. Nothing here is `Send`: it runs where the cluster runs, on one thread,
+//! with the thread's other tasks in between. Nothing here is `Send`: it runs where the cluster runs, on one thread,
 //! with or without an actix system, and so inside a simulation too.
 
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor, AsyncContext, Context, Handler, Message, StreamHandler};
+use actix::{Actor, ActorFutureExt as _, AsyncContext, Context, StreamHandler, WrapFuture as _};
 use bytes::Bytes;
 use headcount_cluster::{Class, ClusterEvent, GoneReason, Link, LinkFull, Member, MemberState, Origin};
 use tokio::sync::mpsc;
@@ -153,7 +153,8 @@ impl PresenceActor {
         self.hand_on();
         self.working = working;
         if self.working {
-            context.notify(Work);
+            // A message to itself would be handled in the same turn, and gossip and links would wait for all slices.
+            context.spawn(tokio::task::yield_now().into_actor(self).map(|(), actor, context| actor.work(context)));
         } else {
             self.shared.wake();
         }
@@ -242,19 +243,6 @@ struct Woken;
 impl StreamHandler<Woken> for PresenceActor {
     fn handle(&mut self, _: Woken, _: &mut Self::Context) {
         self.pump();
-    }
-}
-
-/// The next slice of background work is due.
-#[derive(Debug, Message)]
-#[rtype(result = "()")]
-struct Work;
-
-impl Handler<Work> for PresenceActor {
-    type Result = ();
-
-    fn handle(&mut self, _: Work, context: &mut Self::Context) {
-        self.work(context);
     }
 }
 
