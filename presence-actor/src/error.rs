@@ -126,10 +126,10 @@ pub enum Error {
     /// The key's home cannot carry the command out now. The command had no effect.
     #[error("TRYAGAIN {0}")]
     TryAgain(TryAgain),
-    /// The key's home did not answer in time, or this node left first. The command may have been carried out, or may
-    /// still be.
+    /// The key's home fell silent or was cut off, or this node left first. The command may have been carried out, or
+    /// may still be.
     #[error(
-        "ERR the key's home did not answer in time, or this node left first; the command may have been carried out, or may still be"
+        "ERR the outcome is unknown: the key's home fell silent or was cut off from other nodes, or this node left first; the command may have been carried out, or may still be"
     )]
     OutcomeUnknown,
     /// The key's home refuses a command that this node allows: the two nodes have different limits.

@@ -117,14 +117,14 @@
 //! A part uses only parts that stand before it here.
 //! - `names`: one name or several
 //! - `requests`: [`Requests`], questions from node to node
-//! - `clients`: how processes that are no nodes ask a node for something, [`RemoteConsole`] among them
+//! - `clients`: how processes that are no nodes ask a node for something
 //! - `backend`: other places to keep the data: `RedisPresence`
 //! - [`config`]: settings from a file, the environment and flags
 //! - `rooms`: [`Rooms`], the sockets of all nodes by rooms, and [`Emitter`], which reaches them from outside
 //! - `socketio`: `HeadcountAdapter`, for servers of the crate `socketioxide`
 //! - [`node`]: [`Node`] and its builder; `backend/redis/node.rs`: the same over a Redis
 //! - `counts`: the names of a node's counters and gauges; `figures`: its metrics
-//! - `console`: what an operator asks
+//! - `console`: what an operator asks, also from afar by a [`RemoteConsole`]
 //! - `http`: what a node tells over HTTP
 //! - `start`: the node's thread, which puts all of them together
 //! - `bin`: the program, with its console and its demo
@@ -157,8 +157,10 @@ pub use backend::redis::{
     RedisNode, RedisNodeBuilder, RedisPresence, RedisStats, Refusal, Refused,
 };
 pub use bytes::Bytes;
-pub use clients::{ClientError, RemoteConsole};
+pub use clients::ClientError;
 pub use config::{Config, ConfigError};
+#[doc(inline)]
+pub use console::remote::RemoteConsole;
 #[doc(inline)]
 pub use headcount_cluster::{
     ClusterStats, GoneReason, Incarnation, Key, KeyError, KeyMode, Member, MemberDetails, MemberState, NodeId, Origin,

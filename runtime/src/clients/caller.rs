@@ -35,6 +35,7 @@ pub(crate) struct Caller {
     /// full.
     calls: mpsc::UnboundedSender<Call>,
     standing: Arc<Mutex<Standing>>,
+    then: Arc<Mutex<Then>>,
     /// Why there is no connection any more, where no other is made.
     ended: watch::Receiver<Option<ClientError>>,
 }
@@ -44,6 +45,8 @@ pub(crate) struct Caller {
 pub(crate) enum Then {
     /// It goes on at the next node.
     GoOn,
+    /// After a goodbye it goes on at another node, if one takes it at once. Otherwise it ends.
+    FollowGoodbye,
     /// It ends, because something there was its own.
     End,
 }
@@ -84,9 +87,17 @@ impl Caller {
         let standing = Arc::new(Mutex::new(Standing { node: Some(connected.node.to_string()), failed }));
         let (calls, queued) = mpsc::unbounded_channel();
         let (end, ended) = watch::channel(None);
-        let task = Task { dialer, queued, waiting: VecDeque::new(), standing: Arc::clone(&standing), then, end };
+        let then = Arc::new(Mutex::new(then));
+        let task = Task {
+            dialer,
+            queued,
+            waiting: VecDeque::new(),
+            standing: Arc::clone(&standing),
+            then: Arc::clone(&then),
+            end,
+        };
         tokio::spawn(task.run(connected));
-        Ok(Self { calls, standing, ended })
+        Ok(Self { calls, standing, then, ended })
     }
 
     /// Waits until there is no connection any more, and no other will be made.
@@ -94,6 +105,11 @@ impl Caller {
         let mut ended = self.ended.clone();
         let _ = ended.wait_for(Option::is_some).await;
         self.end()
+    }
+
+    /// From now on this client ends with its connection.
+    pub(crate) fn stay(&self) {
+        *self.then.lock() = Then::End;
     }
 
     fn end(&self) -> ClientError {
@@ -127,7 +143,7 @@ struct Task {
     /// Calls that wait for a node; they come before those that are queued.
     waiting: VecDeque<Call>,
     standing: Arc<Mutex<Standing>>,
-    then: Then,
+    then: Arc<Mutex<Then>>,
     end: watch::Sender<Option<ClientError>>,
 }
 
@@ -148,15 +164,16 @@ impl Task {
             let Err(end) = line.talk(&mut self.waiting, &mut self.queued).await else { return };
             tracing::debug!(node = line.node, "the connection to {} ended: {end}", line.node);
             self.standing.lock().node = None;
-            if self.then == Then::End {
-                self.end.send_replace(Some(ClientError::Ended { node: line.node.clone(), reason: end.to_string() }));
-                return line.give_back(&end, &mut self.waiting);
-            }
+            let (then, is_goodbye) = (*self.then.lock(), line.is_ending);
+            let ended = ClientError::Ended { node: line.node.clone(), reason: end.to_string() };
             line.give_back(&end, &mut self.waiting);
-            match self.find().await {
-                Some(next) => connected = next,
-                None => return,
-            }
+            let next = match then {
+                Then::GoOn => self.find().await,
+                Then::FollowGoodbye if is_goodbye => self.dialer.search().await.0,
+                Then::FollowGoodbye | Then::End => None,
+            };
+            let Some(next) = next else { return drop(self.end.send_replace(Some(ended))) };
+            connected = next;
         }
     }
 

@@ -7,7 +7,6 @@
 //!
 //! # Layout
 //! - `conversation`: one end of a connection, the same for both sides; `envelope`: what travels before a value
-//! - `remote`: an operator's questions
 //! - `caller`: the client's side, which goes on at another node when its node dies; `error`: why a request has no reply
 //!
 //! Invariant: a request is sent to a second node only when the first cannot have got all of it.
@@ -16,11 +15,9 @@ mod caller;
 pub(crate) mod conversation;
 pub(crate) mod envelope;
 mod error;
-pub(crate) mod remote;
 
 pub(crate) use self::caller::{Caller, Then};
 pub use self::error::ClientError;
-pub use self::remote::RemoteConsole;
 
 /// Requests of one client that may wait for their replies.
 pub(crate) const MAX_OPEN_REQUESTS: usize = 256;

@@ -6,8 +6,10 @@
 //! - `line`: a line into words; `request`: words into what is asked
 //! - `reply`: an answer into text; `report`: `MEMBERS`, `STATS`, `HELP`
 //! - `subscriptions`: topics, and their messages on the way to who reads them; `session`: a console over a link
+//! - `remote`: the other end of that link
 
 pub mod line;
+pub(crate) mod remote;
 pub mod reply;
 pub mod report;
 pub mod request;

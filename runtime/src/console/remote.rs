@@ -5,8 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount_cluster::Key;
 
-use super::{Caller, ClientError, Then};
+use super::line::split;
+use super::request::Request;
 use crate::Names;
+use crate::clients::{Caller, ClientError, Then};
 
 /// The name of such a request. Its value is a line, and that of its reply the text which the node's console would
 /// print.
@@ -20,7 +22,8 @@ pub(crate) const MESSAGES: &str = "console.messages";
 const WITHIN: Duration = Duration::from_hours(24);
 
 /// The console of a running node, over a link: the same lines and the same answers as on the standard input of
-/// `headcount node`. It ends with that node.
+/// `headcount node`. When that node says goodbye, a console that has never subscribed goes on at another of its
+/// addresses. Otherwise it ends with that node.
 ///
 /// ```no_run
 /// # async fn ask() -> Result<(), headcount::ClientError> {
@@ -43,7 +46,7 @@ impl RemoteConsole {
     /// # Panics
     /// Outside of a tokio runtime.
     pub async fn connect(cluster: &str, key: Option<Key>, nodes: impl Names) -> Result<Self, ClientError> {
-        Ok(Self { caller: Caller::connect(cluster, key, nodes.names(), Then::End).await? })
+        Ok(Self { caller: Caller::connect(cluster, key, nodes.names(), Then::FollowGoodbye).await? })
     }
 
     /// The node's answer to a line. What the node refuses is an answer too, which begins with `(error)`.
@@ -51,6 +54,9 @@ impl RemoteConsole {
     /// # Errors
     /// Why there is no answer.
     pub async fn ask(&self, line: impl AsRef<[u8]>) -> Result<String, ClientError> {
+        if split(line.as_ref()).is_ok_and(|words| matches!(Request::parse(&words), Ok(Request::Subscribe(..)))) {
+            self.caller.stay();
+        }
         let text = self.caller.call(CONSOLE, Bytes::copy_from_slice(line.as_ref()), WITHIN).await?;
         Ok(String::from_utf8_lossy(&text).into_owned())
     }

@@ -30,6 +30,9 @@ use crate::rooms::{Namespaces, Rooms, RoomsError, Store};
 /// How long a graceful leave may take: half for writes that peers have not confirmed yet, half for the goodbyes.
 pub const LEAVE_DEADLINE: Duration = Duration::from_secs(10);
 
+/// How much of the first half a leaving node gives to its clients, and to open calls and requests.
+pub const FINISH_DEADLINE: Duration = Duration::from_secs(2);
+
 /// How often a leaving node checks whether its peers have all its writes.
 pub const FLUSH_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -141,9 +144,10 @@ impl Node {
         }
     }
 
-    /// Leaves the cluster, within ten seconds. From now on the node refuses commands. It sends its peers the writes
-    /// that they have not confirmed, and puts elements back that were popped for unfinished calls. Then it says
-    /// goodbye, so that its peers drop at once what it owned.
+    /// Leaves the cluster, within ten seconds. The node first sends its clients to other nodes and finishes open calls
+    /// and requests, for at most two seconds. From then on it refuses commands, and blocked pops end. It sends its
+    /// peers the writes that they have not confirmed, and hands its keys to other homes. Then it says goodbye, so that
+    /// its peers drop at once what it owned.
     ///
     /// When the future is dropped after its first poll, the node goes on leaving.
     pub async fn leave(self) -> LeaveReport {

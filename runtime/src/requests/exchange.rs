@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -46,6 +47,8 @@ pub(crate) struct Exchange {
     carrier: Arc<dyn Carrier>,
     limits: Limits,
     open: Mutex<Open>,
+    /// Requests of other nodes that wait for their reply from here.
+    pub(super) owed: AtomicUsize,
     /// By topic.
     served: RwLock<BTreeMap<Vec<u8>, Receiver>>,
 }
@@ -53,7 +56,14 @@ pub(crate) struct Exchange {
 impl Exchange {
     /// The requests of the node `me`.
     pub(crate) fn new(me: NodeId, limits: Limits, carrier: Arc<dyn Carrier>) -> Arc<Self> {
-        Arc::new(Self { me, carrier, limits, open: Mutex::default(), served: RwLock::default() })
+        Arc::new(Self {
+            me,
+            carrier,
+            limits,
+            open: Mutex::default(),
+            owed: AtomicUsize::new(0),
+            served: RwLock::default(),
+        })
     }
 
     /// The caps in force.
@@ -200,7 +210,7 @@ impl Exchange {
     /// Hands a request of `peer`, or of this node itself, to the receiver of its topic.
     fn receive(self: &Arc<Self>, from: NodeId, peer: Option<Origin>, topic: &[u8], question: Question, value: Bytes) {
         let deadline = Instant::now() + Duration::from_millis(question.within_ms).min(LONGEST_WAIT);
-        let owed = Owed { exchange: Arc::clone(self), peer, number: question.number };
+        let owed = Owed::new(Arc::clone(self), peer, question.number);
         let receiver = self.served.read().get(topic).cloned();
         match receiver {
             Some(receiver) => receiver(Heard::Request(Incoming { from, deadline, value, owed })),
@@ -225,6 +235,16 @@ impl Exchange {
     /// Frees the place of an open request.
     pub(super) fn give_up(&self, number: u64) {
         self.open.lock().give_up(number);
+    }
+
+    /// The number of this node's last request.
+    pub(crate) fn last_request(&self) -> u64 {
+        self.open.lock().last
+    }
+
+    /// Whether this node's requests up to a number have ended, and it owes no other node a reply.
+    pub(crate) fn has_finished(&self, last: u64) -> bool {
+        self.owed.load(Ordering::Acquire) == 0 && self.open.lock().oldest().is_none_or(|oldest| oldest > last)
     }
 
     /// Ends all requests of a node that leaves or has stopped. From now on it serves nothing.

@@ -4,6 +4,7 @@
 //! handler failed.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use headcount_cluster::{NodeId, Origin};
@@ -26,14 +27,24 @@ pub(crate) struct Incoming {
 /// The reply that a request is owed.
 #[derive(Debug)]
 pub(crate) struct Owed {
-    pub(super) exchange: Arc<Exchange>,
+    exchange: Arc<Exchange>,
     /// The peer that asked; `None` for this node itself.
-    pub(super) peer: Option<Origin>,
+    peer: Option<Origin>,
     /// The number of the request; zero when no reply is wanted, or it was given.
-    pub(super) number: u64,
+    number: u64,
+    /// Whether another node waits for it, so that this one does before it leaves.
+    is_awaited: bool,
 }
 
 impl Owed {
+    pub(super) fn new(exchange: Arc<Exchange>, peer: Option<Origin>, number: u64) -> Self {
+        let is_awaited = peer.is_some() && number != 0;
+        if is_awaited {
+            exchange.owed.fetch_add(1, Ordering::Relaxed);
+        }
+        Self { exchange, peer, number, is_awaited }
+    }
+
     /// Gives the reply.
     pub(crate) fn give(self, value: Bytes) {
         let (bytes, limit) = (value.len(), self.exchange.limits().max_message_bytes);
@@ -63,5 +74,8 @@ impl Owed {
 impl Drop for Owed {
     fn drop(&mut self) {
         self.exchange.reply(self.peer, self.number, Outcome::HandlerFailed, Bytes::new());
+        if self.is_awaited {
+            self.exchange.owed.fetch_sub(1, Ordering::Release);
+        }
     }
 }

@@ -21,7 +21,7 @@ pub(super) type Reply = (NodeId, Result<Bytes, RequestError>);
 #[derive(Debug, Default)]
 pub(super) struct Open {
     requests: BTreeMap<u64, Request>,
-    last: u64,
+    pub(super) last: u64,
     closed: bool,
 }
 
@@ -82,6 +82,11 @@ impl Open {
     /// Ends the wait for a peer that is lost, as far as it was asked before that.
     pub(super) fn lose(&mut self, peer: Origin, losses: Losses) {
         self.fail(|underway| underway.is_some_and(|underway| underway.peer == peer && underway.since < losses));
+    }
+
+    /// The number of the request that has waited longest.
+    pub(super) fn oldest(&self) -> Option<u64> {
+        self.requests.keys().next().copied()
     }
 
     /// Forgets a request. Its replies are ignored.

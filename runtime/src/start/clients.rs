@@ -19,8 +19,8 @@ use crate::Node;
 use crate::clients::MAX_OPEN_REQUESTS;
 use crate::clients::conversation::{Conversation, End};
 use crate::clients::envelope::{Answer, Failure, Outcome, Question, Reply};
-use crate::clients::remote::{CONSOLE, MESSAGES};
 use crate::console::Session;
+use crate::console::remote::{CONSOLE, MESSAGES};
 use crate::requests::envelope::{open, seal};
 use crate::rooms::Relay;
 
@@ -61,9 +61,10 @@ async fn serve(mut clients: mpsc::UnboundedReceiver<Client>, node: Node, mut sta
     loop {
         tokio::select! {
             biased;
-            _ = staying.changed() => break,
             Some(_) = serving.join_next() => {}
             Some(client) = clients.recv() => drop(serving.spawn_local(attend(client, node.clone(), staying.clone()))),
+            // Last, because a client that was let in counts on an answer.
+            _ = staying.changed() => break,
         }
     }
     drop(clients);

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use headcount_cluster::Cluster;
 use headcount_presence::actor::PresenceEvent;
+use headcount_presence::core::State;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::clients::ServedClients;
-use crate::node::{FLUSH_INTERVAL, LEAVE_DEADLINE, LeaveReport, Node, Order, ReadyBy, StopReason};
+use crate::node::{FINISH_DEADLINE, FLUSH_INTERVAL, LEAVE_DEADLINE, LeaveReport, Node, Order, ReadyBy, StopReason};
 
 pub(super) struct Runner {
     pub(super) cluster: Cluster,
@@ -66,18 +67,28 @@ impl Runner {
         None
     }
 
-    async fn leave(mut self) -> LeaveReport {
-        let flushed_by = Instant::now() + LEAVE_DEADLINE / 2;
-        if let Some(clients) = self.clients.take() {
+    async fn leave(self) -> LeaveReport {
+        let Node { shared, exchange, .. } = &self.node;
+        let (finished_by, flushed_by) = (Instant::now() + FINISH_DEADLINE, Instant::now() + LEAVE_DEADLINE / 2);
+        // Clients make requests, and the handlers of requests make calls: so they finish in this order.
+        if let Some(clients) = self.clients {
             clients.part().await;
         }
-        self.node.exchange.close();
-        self.node.shared.write(|state, _| state.close());
-        while !self.node.shared.read(|state, _| state.is_flushed()) && Instant::now() < flushed_by {
-            tokio::time::sleep(FLUSH_INTERVAL).await;
-        }
+        let (withdrawn, last) = (shared.on_topics(State::end_all_receiving), exchange.last_request());
+        let is_withdrawn = || shared.read(|state, _| state.interest_noted() >= withdrawn);
+        wait(finished_by, || is_withdrawn() && exchange.has_finished(last)).await;
+        wait(finished_by, || shared.write(|state, _| state.finish_calls())).await;
+        exchange.close();
+        shared.write(|state, _| state.close());
+        wait(flushed_by, || shared.read(|state, _| state.is_flushed())).await;
         let parting = self.cluster.leave(LEAVE_DEADLINE / 2).await;
-        let unheard_writes = self.node.shared.read(|state, _| state.unheard());
+        let unheard_writes = shared.read(|state, _| state.unheard());
         LeaveReport { confirmed: parting.confirmed, unconfirmed: parting.unconfirmed, unheard_writes }
+    }
+}
+
+async fn wait(deadline: Instant, is_done: impl Fn() -> bool) {
+    while !is_done() && Instant::now() < deadline {
+        tokio::time::sleep(FLUSH_INTERVAL).await;
     }
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use headcount::node::{FLUSH_INTERVAL, LEAVE_DEADLINE};
+use headcount::node::{FINISH_DEADLINE, FLUSH_INTERVAL, LEAVE_DEADLINE};
 use headcount::{ClusterPresence, Limits, Member, MemberState};
 use headcount_cluster::core::detour::{Ask, Detour};
 use headcount_cluster::core::{Core, Output, Phase, Reached};
@@ -62,6 +62,8 @@ pub(crate) struct Process {
 /// How far a process has come with leaving, as `Node::leave` does.
 #[derive(Debug)]
 enum Leaving {
+    /// Open calls get their answers.
+    Finishing { since: u64 },
     /// Peers are given what they lack.
     Flushing { until: u64 },
     /// Goodbyes are under way.
@@ -468,13 +470,20 @@ impl Process {
     /// Begins to leave. Returns false when it cannot: it is leaving, or has not started.
     pub(crate) fn leave(&mut self, net: &mut Net) -> bool {
         let Some(shell) = self.shell.as_ref().filter(|_| self.leaving.is_none()) else { return false };
-        shell.shared().write(|state, _| state.close());
-        self.leaving = Some(Leaving::Flushing { until: net.now + micros(LEAVE_DEADLINE / 2) });
+        shell.shared().write(|state, _| state.finish_calls());
+        self.leaving = Some(Leaving::Finishing { since: net.now });
         self.call_at(net, net.now, Timer::Leave);
         true
     }
 
     fn go_on_leaving(&mut self, net: &mut Net) {
+        if let (Some(Leaving::Finishing { since }), Some(shell)) = (&self.leaving, &self.shell) {
+            if net.now < since + micros(FINISH_DEADLINE) && !shell.shared().write(|state, _| state.finish_calls()) {
+                return self.call_after(net, FLUSH_INTERVAL, Timer::Leave);
+            }
+            shell.shared().write(|state, _| state.close());
+            self.leaving = Some(Leaving::Flushing { until: since + micros(LEAVE_DEADLINE / 2) });
+        }
         let (Some(Leaving::Flushing { until }), Some(shell)) = (&self.leaving, &self.shell) else { return };
         if net.now < *until && !shell.shared().read(|state, _| state.is_flushed()) {
             self.call_after(net, FLUSH_INTERVAL, Timer::Leave);

@@ -2,6 +2,7 @@
 //!
 //! - `determinism`, `getrandom`: one seed, one history
 //! - `joining`, `leaving`, `death`, `partition`: who comes and goes, and what happens to rows
+//! - `deploy`: starts and rolling restarts
 //! - `mistakes`: what a story gets wrong, told at its line
 //! - `plans`: each kind of fault, on the stage
 //! - `servers`: servers of a user's own
@@ -15,6 +16,7 @@
 
 mod cold_seeds;
 mod death;
+mod deploy;
 mod determinism;
 mod getrandom;
 mod joining;

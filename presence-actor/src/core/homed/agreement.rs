@@ -1,7 +1,4 @@
-//! Which node is a key's home, and when that node may serve.
-//!
-//! A node's *view* is the set of nodes that it holds for Up, that are ready, and that all others can reach. A key's
-//! home is a function of the view.
+//! When a key's home may serve.
 //!
 //! A home serves only with the consent of every other node in its view, given within the last second. A node that
 //! consents promises to consent to no other view for longer than that, except to nodes that have left the old view
@@ -11,14 +8,18 @@
 //! vectors cover: so it has seen what the home before it did. Writes of a former home that reached nobody have an
 //! earlier stamp ([`stamps`](super::stamps)).
 //!
+//! Among nodes that hear each other, a change of view waits for no timer. A home first confirms what it has carried
+//! out, then releases its promises by asking for the new view. A node that had to refuse consents as soon as it can.
+//!
 //! Time is counted twice, in gossip rounds and by the clock. A promise counts only while it is young by both, and ends
 //! only when it is old by both: a clock that is set, and a process that is stopped, each move one of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use headcount_cluster::{Hlc, NodeId, Origin, WallMs, ring};
+use headcount_cluster::{Hlc, NodeId, Origin, WallMs};
 
 use super::stamps::Stamps;
+use crate::answers::Refusal;
 use crate::core::peer::Peer;
 use crate::core::replica::ForCall;
 use crate::core::{State, StateEvent};
@@ -74,6 +75,15 @@ struct Question {
     until: Hlc,
 }
 
+/// The question of another node, and when it came.
+#[derive(Debug, Clone, Copy)]
+struct Proposal {
+    number: u64,
+    view: u64,
+    until: Hlc,
+    came: Moment,
+}
+
 /// What was agreed with others.
 #[derive(Debug, Default)]
 pub(crate) struct Agreement {
@@ -100,6 +110,12 @@ pub(crate) struct Agreement {
     needed_in: Option<u64>,
     /// The node to whose view this one has agreed, and when.
     promises: BTreeMap<Origin, (u64, Moment)>,
+    /// The last question of each node, where this node has refused it.
+    refused: BTreeMap<Origin, Proposal>,
+    /// When this node last asked for promises or turned a call away. Both make others wait for its next view.
+    kept_waiting: Option<Moment>,
+    /// The consents to the former view, while calls that were carried out under it are confirmed.
+    handing_over: Option<BTreeMap<Origin, Question>>,
     stamps: Stamps,
 }
 
@@ -107,6 +123,11 @@ impl Agreement {
     /// How often serving has ended: what was begun before the last time is not served any more.
     pub(super) fn lapses(&self) -> u64 {
         self.lapses
+    }
+
+    /// A peer's link is new or gone, and its question void.
+    pub(super) fn forget_question_of(&mut self, peer: Origin) {
+        self.refused.remove(&peer);
     }
 
     #[cfg(test)]
@@ -122,86 +143,8 @@ impl Agreement {
 }
 
 impl State {
-    /// The nodes among which keys have their homes.
-    fn view(&self) -> BTreeMap<Origin, &NodeId> {
-        let me = self.node.iter().filter(|_| self.is_in_view()).map(|node| (self.origin(), node));
-        me.chain(self.peers_in_view().map(|(origin, peer)| (origin, &peer.member.node))).collect()
-    }
-
-    /// Whether this node is among them.
-    fn is_in_view(&self) -> bool {
-        self.node.is_some() && self.readiness.is_ready() && !self.homed.left_out.contains(&self.origin())
-    }
-
-    fn peers_in_view(&self) -> impl Iterator<Item = (Origin, &Peer)> {
-        let peers = self.peers.iter().map(|(origin, peer)| (*origin, peer));
-        peers.filter(|(origin, peer)| self.is_peer_in_view(*origin, peer))
-    }
-
-    fn is_peer_in_view(&self, origin: Origin, peer: &Peer) -> bool {
-        peer.up && peer.ready && !self.homed.left_out.contains(&origin)
-    }
-
-    pub(super) fn view_number(&self) -> u64 {
-        let names: Vec<u8> = self.view_origins().iter().flat_map(|origin| origin.0.to_le_bytes()).collect();
-        xxhash_rust::xxh3::xxh3_64(&names)
-    }
-
-    /// The origins of the view, sorted. It is asked for after each frame, and a map of a large cluster takes long to
-    /// make.
-    fn view_origins(&self) -> Vec<Origin> {
-        let mut origins: Vec<Origin> = self.peers_in_view().map(|(origin, _)| origin).collect();
-        if self.is_in_view() {
-            let me = self.origin();
-            let place = origins.partition_point(|origin| *origin < me);
-            origins.insert(place, me);
-        }
-        origins
-    }
-
-    /// The home of a key, by this node's view.
-    pub(crate) fn home_of(&self, key: &[u8]) -> Origin {
-        let view = self.view();
-        let home = ring::home(key, view.values().copied());
-        let found = view.iter().find(|(_, node)| Some(**node) == home).map(|(origin, _)| *origin);
-        found.unwrap_or_else(|| self.origin())
-    }
-
-    pub(crate) fn is_home(&self, key: &[u8]) -> bool {
-        self.peers.is_empty() || self.home_of(key) == self.origin()
-    }
-
     fn moment(&self, at: WallMs) -> Moment {
         Moment { round: self.life.round(), at }
-    }
-
-    /// How many nodes a majority is more than half of: those that are Up or Down, and those that were given up for
-    /// their silence not long ago and may go on without us.
-    pub(crate) fn known_nodes(&self) -> usize {
-        self.peers.len() + 1 + self.homed.missing.len()
-    }
-
-    /// The nodes of a majority's whole that are not Up.
-    pub(crate) fn absent_nodes(&self) -> Vec<NodeId> {
-        let down = self.peers.values().filter(|peer| !peer.up).map(|peer| &peer.member.node);
-        let absent: BTreeSet<&NodeId> = down.chain(self.homed.missing.keys()).collect();
-        absent.into_iter().cloned().collect()
-    }
-
-    /// A node that joins counts also nodes that it has never met, as the others do: a majority without them would be
-    /// none.
-    pub(crate) fn count_absent(&mut self, absent: Vec<NodeId>) {
-        if self.readiness.is_ready() || absent.is_empty() {
-            return;
-        }
-        let known: BTreeSet<&NodeId> =
-            self.replica.node.iter().chain(self.peers.values().map(|peer| &peer.member.node)).collect();
-        let age = self.replica.life.age();
-        for node in absent {
-            if !known.contains(&node) {
-                self.homed.missing.entry(node).or_insert(age);
-            }
-        }
     }
 
     /// Whether this node may serve as a home now. Noticed when it lapses: what the others know must then be known anew.
@@ -265,7 +208,9 @@ impl State {
                 (missing == 0 || patience_is_over) && self.quorum(agrees).is_met()
             }
         };
-        enough && !self.is_promised_elsewhere(self.origin(), self.view_number(), now)
+        enough
+            && agreement.handing_over.is_none()
+            && !self.is_promised_elsewhere(self.origin(), self.view_number(), now)
     }
 
     /// Whether somebody else may still be serving under another view to which this node has agreed.
@@ -294,6 +239,9 @@ impl State {
     }
 
     fn ask_to_agree(&mut self, now: WallMs) {
+        if self.homed.agreement.handing_over.is_some() || self.has_stepped_down() {
+            return;
+        }
         // A lapse has to be noticed before new consents hide it.
         self.may_serve(now);
         let is_complete = self.misses_consents(now) == Some(0);
@@ -308,6 +256,7 @@ impl State {
         if !is_complete {
             agreement.sought_since.get_or_insert(moment);
         }
+        agreement.kept_waiting = Some(moment);
         agreement.last_question += 1;
         let number = agreement.last_question;
         agreement.questions.insert(number, Question { asked: moment, until });
@@ -343,6 +292,7 @@ impl State {
         }
         let moment = self.moment(now);
         self.homed.agreement.promises.retain(|_, (_, at)| !at.is_before(PROMISE, moment));
+        self.homed.heard_of_progress |= self.homed.agreement.handing_over.is_some();
         let age = self.life.age();
         self.homed.missing.retain(|_, since| age.since(*since) < SPENT_HOLD);
     }
@@ -351,23 +301,52 @@ impl State {
     fn is_kept_fresh(&self) -> bool {
         let needed_in = self.homed.agreement.needed_in;
         needed_in.is_some_and(|needed| self.life.round() < needed + IDLE_ROUNDS)
-            || self.homed.confirming.values().any(|confirming| !confirming.done)
+            || self.is_confirming()
             || !self.homed.parked.is_empty()
     }
 
     /// A node asks whether this one holds its view, to write up to a stamp under it.
     pub(crate) fn handle_agree(&mut self, from: Origin, number: u64, view: u64, until: Hlc, now: WallMs) {
-        let moment = self.moment(now);
+        let proposal = Proposal { number, view, until, came: self.moment(now) };
         // A node that asks for another view than before has left that one.
         self.homed.agreement.promises.retain(|asker, (promised, _)| *asker != from || *promised == view);
+        self.homed.agreement.refused.remove(&from);
+        if !self.consent(from, proposal, now) {
+            let used = self.homed.agreement.stamps.used_before(view);
+            self.send_homed(from, Frame::Agreed { number, vector: None, used });
+        }
+        self.route_turned_away_by(from);
+    }
+
+    /// Consents to a view if this node can, and otherwise keeps the question. Returns whether it could.
+    fn consent(&mut self, from: Origin, proposal: Proposal, now: WallMs) -> bool {
+        let (Proposal { number, view, until, .. }, moment) = (proposal, self.moment(now));
         let agrees = view == self.view_number() && !self.is_promised_elsewhere(from, view, now);
         if agrees {
             self.homed.agreement.promises.insert(from, (view, moment));
             self.homed.agreement.stamps.grant(view, until);
+            let used = self.homed.agreement.stamps.used_before(view);
+            self.send_homed(from, Frame::Agreed { number, vector: Some(self.wire_vector()), used });
+        } else {
+            self.homed.agreement.refused.insert(from, proposal);
         }
-        let vector = agrees.then(|| self.wire_vector());
-        let used = self.homed.agreement.stamps.used_before(view);
-        self.send_homed(from, Frame::Agreed { number, vector, used });
+        agrees
+    }
+
+    /// Consents to what this node had to refuse a moment ago, where it can now.
+    pub(super) fn reconsider(&mut self, now: WallMs) {
+        for (from, proposal) in std::mem::take(&mut self.homed.agreement.refused) {
+            if proposal.came.is_within(LEASE, self.moment(now)) {
+                self.consent(from, proposal, now);
+            }
+        }
+    }
+
+    /// A caller holds this node for a key's home, and this node does not. The caller asks again when it hears this
+    /// node's next question.
+    pub(super) fn turn_away(&mut self, caller: Origin, number: u64, now: WallMs) {
+        self.homed.agreement.kept_waiting = Some(self.moment(now));
+        self.send_homed(caller, Frame::Answer { number, outcome: Err(Refusal::NotHome) });
     }
 
     /// The answer to such a question.
@@ -381,7 +360,6 @@ impl State {
     ) {
         self.may_serve(now); // notices a lapse
         let agreement = &mut self.homed.agreement;
-        agreement.stamps.learn(used);
         if number <= agreement.last_of_other_view {
             return;
         }
@@ -391,6 +369,8 @@ impl State {
             return;
         };
         agreement.dissent.remove(&from);
+        // Only from consents: for a node with another view, the stamps of the coming view count as used too.
+        agreement.stamps.learn(used);
         let Some(question) = agreement.questions.get(&number).copied() else { return };
         let known = agreement.consents.entry(from).or_insert(question);
         if question.asked.round >= known.asked.round {
@@ -402,6 +382,9 @@ impl State {
                 *known = seq.max(*known);
             }
         }
+        if number == agreement.last_question && question.until <= used && used < Hlc(u64::MAX) {
+            self.ask_to_agree(now);
+        }
     }
 
     /// Another view: what was agreed is void, and calls go to their new homes.
@@ -410,20 +393,37 @@ impl State {
         if view == self.homed.agreement.view {
             return;
         }
-        let agreement = &mut self.homed.agreement;
-        let was_needed = agreement.needed_in.is_some_and(|needed| self.replica.life.round() < needed + IDLE_ROUNDS);
-        *agreement = Agreement {
+        let old = std::mem::take(&mut self.homed.agreement);
+        let consents = if old.serving { old.consents } else { BTreeMap::new() };
+        self.homed.agreement = Agreement {
             view,
-            lapses: agreement.lapses + 1,
-            last_question: agreement.last_question,
-            last_of_other_view: agreement.last_question,
-            needed_in: agreement.needed_in,
-            promises: std::mem::take(&mut agreement.promises),
-            stamps: std::mem::take(&mut agreement.stamps),
-            ..Agreement::default()
+            consents: BTreeMap::new(),
+            dissent: BTreeSet::new(),
+            to_know: BTreeMap::new(),
+            serving: false,
+            questions: BTreeMap::new(),
+            last_of_other_view: old.last_question,
+            sought_since: None,
+            handing_over: old.handing_over.or(Some(consents)),
+            ..old
         };
         self.route_all();
-        if was_needed {
+        self.hand_over(now);
+    }
+
+    /// Leaves the former view once its calls are confirmed, or once no quorum is promised to it any more. Until then a
+    /// home of another view needs this node's consent, and learns of those calls by it.
+    pub(super) fn hand_over(&mut self, now: WallMs) {
+        let (moment, agreement) = (self.moment(now), &self.homed.agreement);
+        let Some(consents) = &agreement.handing_over else { return };
+        let is_promised = |origin, _: &Peer| consents.get(&origin).is_some_and(|to| to.asked.is_within(LEASE, moment));
+        if self.is_confirming() && self.quorum(is_promised).is_met() {
+            return;
+        }
+        let is_awaited = agreement.kept_waiting.is_some_and(|since| !since.is_before(PROMISE, moment));
+        self.homed.agreement.handing_over = None;
+        self.homed.agreement.lapses += 1;
+        if is_awaited || self.is_kept_fresh() {
             self.seek_agreement(now);
         }
     }

@@ -119,6 +119,8 @@ pub(crate) struct Calls {
     former: BTreeSet<Origin>,
     /// Which homes may have popped for which calls, and have not said yet whether they did.
     awaited: BTreeSet<(u64, Origin)>,
+    /// Homes that have turned a call away since their last question.
+    turned_away_by: BTreeSet<Origin>,
     /// Numbers of calls that ended, beyond `settled`.
     ended: BTreeSet<u64>,
     /// All calls up to this number have ended.
@@ -133,6 +135,11 @@ impl Calls {
     /// Calls that have not ended, and homes that have yet to say what they popped for those that have.
     pub(crate) fn len(&self) -> usize {
         self.open.len() + self.awaited.iter().filter(|(number, _)| !self.open.contains_key(number)).count()
+    }
+
+    /// Whether a caller waits for any.
+    pub(super) fn are_waited_for(&self) -> bool {
+        self.open.values().any(|call| !call.given_up)
     }
 
     /// Whether it has to be known yet what became of any.
@@ -153,6 +160,7 @@ impl Calls {
 impl State {
     /// Begins a call.
     pub(crate) fn call(&mut self, command: HomedCommand, now: WallMs) -> Result<Started> {
+        self.check_staying()?;
         self.check_homed(&command, now)?;
         self.check_majority()?;
         let (open, limit) = (self.homed.calls.open.len(), self.limits.max_homed_calls);
@@ -214,7 +222,7 @@ impl State {
     fn route(&mut self, number: u64) {
         let Some(call) = self.homed.calls.open.get(&number) else { return };
         let (former, command, after) = (call.sent, call.command.clone(), call.after);
-        let home = self.home_of(command.key());
+        let home = self.owes_word(call).unwrap_or_else(|| self.home_of(command.key()));
         if former == Some(home) || call.given_up {
             return;
         }
@@ -233,6 +241,20 @@ impl State {
         }
     }
 
+    /// The home that has carried a call out and will still say whether that counts. No later home can say that.
+    fn owes_word(&self, call: &Call) -> Option<Origin> {
+        let is_heard = |home| self.peers.get(&home).is_some_and(|peer| peer.up && peer.is_greeted());
+        let mut homes = call.carried.iter().filter_map(|(carried, _)| Some(carried.dot?.origin));
+        homes.find(|home| !call.words.contains_key(home) && (*home == self.origin() || is_heard(*home)))
+    }
+
+    /// A home may have another view by now: the calls that it has turned away go out again.
+    pub(super) fn route_turned_away_by(&mut self, home: Origin) {
+        if self.homed.calls.turned_away_by.remove(&home) {
+            self.route_all();
+        }
+    }
+
     /// Sends what is not where it belongs, and drops what nobody waits for and nobody will answer.
     pub(super) fn route_all(&mut self) {
         let numbers: Vec<u64> = self.homed.calls.open.keys().copied().collect();
@@ -240,7 +262,10 @@ impl State {
             let Some(call) = self.homed.calls.open.get(&number) else { continue };
             let reachable = call.sent.filter(|home| *home == self.origin() || self.peers.contains_key(home));
             match (call.given_up, reachable) {
-                (false, _) => self.route(number),
+                (false, _) => {
+                    self.route(number);
+                    self.heed_words(number);
+                }
                 (true, Some(home)) => drop(self.send_homed(home, Frame::Withdraw { number })),
                 (true, None) => self.end_lapsed(number),
             }
@@ -263,6 +288,7 @@ impl State {
     /// What was sent to a peer may be lost: it is sent again once there is a link. The peer drops what it had not
     /// carried out, so of what was given up only pops matter any more, which may have to go back.
     pub(super) fn reroute(&mut self, peer: Origin) {
+        self.homed.calls.turned_away_by.remove(&peer);
         let mut over = Vec::new();
         for (number, call) in self.homed.calls.open.iter_mut().filter(|(_, call)| call.sent == Some(peer)) {
             if !call.given_up {
@@ -293,9 +319,13 @@ impl State {
         }
         let is_turned_away = matches!(outcome, Err(Refusal::NotHome | Refusal::Withdrawn)) && !call.given_up;
         if is_turned_away || !call.carried.is_empty() {
-            // The next round asks again: by then the two may see the same nodes. Where another home has answered with
-            // an operation, this one is to say what it thinks of that.
+            // Where another home has answered with an operation, this one is to say what it thinks of that.
             call.sent = None;
+            if outcome == Err(Refusal::Withdrawn) {
+                return self.route(number);
+            }
+            // To ask again is of use only once one of the two has another view.
+            self.homed.calls.turned_away_by.insert(from);
             return;
         }
         let (key, may_be_done) = (call.command.key().clone(), call.may_be_done(me));
@@ -329,11 +359,12 @@ impl State {
 
     /// Ends a call that was carried out, once its homes have said what is to be thought of that.
     fn heed_words(&mut self, number: u64) {
+        let is_word_owed = self.homed.calls.open.get(&number).and_then(|call| self.owes_word(call)).is_some();
         let Some(call) = self.homed.calls.open.get_mut(&number) else { return };
         if let Some(index) = call.confirmed() {
             let (carried, back) = call.carried.remove(index);
             self.end_answered(number, carried, back);
-        } else if call.has_lapsed() {
+        } else if call.has_lapsed() && !is_word_owed {
             self.end_lapsed(number);
         }
     }

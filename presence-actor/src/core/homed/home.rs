@@ -38,7 +38,7 @@ impl State {
         if !self.is_open(caller, &asked) {
             // It was answered, or is not asked any more.
         } else if self.closed || !self.is_home(asked.command.key()) {
-            self.answer(caller, number, Err(Refusal::NotHome));
+            self.turn_away(caller, number, now);
         } else if self.homed.parked.contains(caller, number) {
             // Asked again after a link broke.
         } else if !self.homed.parked.has_room(&asked) {
@@ -110,7 +110,7 @@ impl State {
             if self.is_home(asked.command.key()) {
                 self.carry_out_for(caller, &asked, now);
             } else {
-                self.answer(caller, asked.number, Err(Refusal::NotHome));
+                self.turn_away(caller, asked.number, now);
             }
         }
         budget
@@ -159,6 +159,7 @@ impl State {
     /// they have it is remembered until the caller has heard.
     pub(super) fn confirm_carried_out(&mut self, now: WallMs) {
         self.may_serve(now); // notices a lapse
+        self.hand_over(now);
         let lapses = self.homed.agreement.lapses();
         for ((caller, number), confirming) in std::mem::take(&mut self.homed.confirming) {
             if !self.waits_for_word(caller, number) {
@@ -175,6 +176,12 @@ impl State {
                 self.send_homed(caller, Frame::Confirmed { number });
             }
         }
+        self.hand_over(now);
+    }
+
+    /// Whether a call that was carried out here waits for more than half of the nodes.
+    pub(super) fn is_confirming(&self) -> bool {
+        self.homed.confirming.values().any(|confirming| !confirming.done)
     }
 
     /// Whether a caller may not have heard yet what came of a call.

@@ -1,6 +1,6 @@
 //! Commands whose answer must be unique in the cluster: pops, `SET NX`, compare-and-set, and counters where asked for.
 //!
-//! Each key has a *home*: rendezvous hashing picks it among the nodes that are Up and ready ([`agreement`]). A caller
+//! Each key has a *home*: rendezvous hashing picks it among the nodes that are Up and ready ([`view`]). A caller
 //! sends its command to the home ([`calls`]), and the home carries commands out one after the other on what it knows
 //! ([`home`]).
 //!
@@ -15,10 +15,12 @@
 mod agreement;
 mod calls;
 mod home;
+mod leaving;
 mod parking;
 pub(crate) mod quorum;
 mod returning;
 mod stamps;
+mod view;
 mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -30,6 +32,7 @@ pub(crate) use self::calls::Word;
 pub(crate) use self::calls::{Calls, Carried, Started};
 pub(crate) use self::home::Asked;
 use self::home::Confirming;
+use self::leaving::Stage;
 use self::parking::Parking;
 use self::quorum::Vote;
 use self::returning::Returning;
@@ -48,6 +51,7 @@ pub(crate) struct Homed {
     pub(crate) calls: Calls,
     pub(crate) returning: Returning,
     vote: Vote,
+    stage: Stage,
     /// Live nodes that not all others can reach: no key has its home there.
     pub(crate) left_out: BTreeSet<Origin>,
     /// Nodes that were given up for their silence, and when: they may be on another side.
@@ -75,6 +79,7 @@ impl State {
     /// Other nodes may be Up and ready than before.
     pub(crate) fn view_changed(&mut self) {
         self.homed.view_touched = true;
+        self.homed.heard_of_progress = true;
         // The home removes an expired key where the node that set the deadline is Gone. The home may be another now,
         // and this node only since it is ready.
         self.replica.keyspace.deadlines.recheck_overdue();
@@ -98,9 +103,13 @@ impl State {
 
     #[cold] // beside all the writes after which there is nothing to do
     fn settle_once(&mut self, budget: usize, now: WallMs) -> usize {
+        if self.may_step_down() {
+            self.step_down();
+        }
         if std::mem::take(&mut self.homed.view_touched) {
             self.notice_view_change(now);
         }
+        self.reconsider(now);
         for key in std::mem::take(&mut self.replica.keyspace.arrived) {
             self.offer(&key, now);
         }
@@ -118,6 +127,7 @@ impl State {
     /// Whether there is something to do without a new input.
     pub(crate) fn homed_has_work(&mut self, now: WallMs) -> bool {
         !self.keyspace.arrived.is_empty()
+            || self.may_step_down()
             || self.homed.heard_of_progress && !self.homed.confirming.is_empty()
             || !self.homed.parked.is_empty() && self.next_parked().is_some() && self.may_serve(now)
     }
@@ -161,23 +171,11 @@ impl State {
 
     /// A peer's link is new or gone: what it waits for here is void, and it says again what it wants.
     pub(crate) fn homed_peer_changed(&mut self, peer: Origin, now: WallMs) {
+        self.homed.agreement.forget_question_of(peer);
         self.homed.parked.drop_caller(peer);
         self.remove_waiters_of(peer, now);
         self.reroute(peer);
         self.unsettle();
-    }
-
-    /// This node leaves: it carries nothing out any more for others, and takes back what it asked for. What it promised
-    /// and remembers it keeps for as long as others may ask it.
-    pub(crate) fn close_homed(&mut self) {
-        self.homed.parked = Parking::default();
-        self.close_waits();
-        self.close_calls();
-    }
-
-    /// Whether a node that leaves may go: it knows what became of its calls, and no element is on its way back.
-    pub(crate) fn are_calls_over(&self) -> bool {
-        self.homed.calls.are_over() && self.homed.returning.len() == 0
     }
 
     /// Calls, blocked pops, waiters and answers that are held: zero when all is at rest. What is kept for the Gone does

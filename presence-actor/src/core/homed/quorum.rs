@@ -6,7 +6,7 @@
 //! more than half of the voters know, or what all other voters know: then no node could know more. While nodes are
 //! configured with different voters, or a linked node runs a release without voters, both majorities are needed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use headcount_cluster::{GoneReason, NodeId, Origin};
 
@@ -93,6 +93,35 @@ impl State {
         let quorum =
             Quorum { have: agree + usize::from(self.homed.vote == Vote::Counts), of: voters.len(), of_voters: true };
         if quorum.is_met() && !self.have_same_voters() { all() } else { quorum }
+    }
+
+    /// How many nodes a majority is more than half of: those that are Up or Down, and those that were given up for
+    /// their silence not long ago and may go on without us.
+    pub(crate) fn known_nodes(&self) -> usize {
+        self.peers.len() + 1 + self.homed.missing.len()
+    }
+
+    /// The nodes of a majority's whole that are not Up.
+    pub(crate) fn absent_nodes(&self) -> Vec<NodeId> {
+        let down = self.peers.values().filter(|peer| !peer.up).map(|peer| &peer.member.node);
+        let absent: BTreeSet<&NodeId> = down.chain(self.homed.missing.keys()).collect();
+        absent.into_iter().cloned().collect()
+    }
+
+    /// A node that joins counts also nodes that it has never met, as the others do: a majority without them would be
+    /// none.
+    pub(crate) fn count_absent(&mut self, absent: Vec<NodeId>) {
+        if self.readiness.is_ready() || absent.is_empty() {
+            return;
+        }
+        let known: BTreeSet<&NodeId> =
+            self.replica.node.iter().chain(self.peers.values().map(|peer| &peer.member.node)).collect();
+        let age = self.replica.life.age();
+        for node in absent {
+            if !known.contains(&node) {
+                self.homed.missing.entry(node).or_insert(age);
+            }
+        }
     }
 
     /// Whether all nodes that were ever linked have the voters that this one has.

@@ -189,7 +189,7 @@ impl State {
         self.reset_link(member.origin());
         let known = self.known_to(member.origin());
         let gone = self.gone_and_held();
-        let ready = self.readiness.is_ready();
+        let ready = self.says_ready();
         // Only a ready peer is asked which nodes there are to meet, and the lists are as long as the cluster is large.
         let (up, absent) = if ready { (self.nodes_up(), self.absent_nodes()) } else { (Vec::new(), Vec::new()) };
         let vote = self.vote();

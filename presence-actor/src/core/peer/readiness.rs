@@ -166,10 +166,15 @@ impl State {
         {
             self.readiness.ready = Some(by.clone());
             self.events.push_back(StateEvent::Ready(by));
-            self.view_changed();
-            for peer in self.linked_peers() {
-                self.tell_vector(peer, false);
-            }
+            self.tell_readiness();
+        }
+    }
+
+    /// This node enters the views of all nodes, or leaves them.
+    pub(crate) fn tell_readiness(&mut self) {
+        self.view_changed();
+        for peer in self.linked_peers() {
+            self.tell_vector(peer, false);
         }
     }
 

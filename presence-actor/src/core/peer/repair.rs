@@ -67,7 +67,7 @@ impl State {
     }
 
     pub(crate) fn tell_vector(&mut self, to: Origin, resync: bool) {
-        let frame = Frame::Vector { known: self.known_to(to), ready: self.readiness.is_ready(), resync };
+        let frame = Frame::Vector { known: self.known_to(to), ready: self.says_ready(), resync };
         if let Some(peer) = self.peers.get_mut(to) {
             peer.outbox.send(&frame);
             self.output = true;

@@ -31,6 +31,14 @@ impl State {
         }
     }
 
+    /// Ends that for all direct topics. Returns the version of this node's interest that says so.
+    pub fn end_all_receiving(&mut self) -> u64 {
+        for topic in self.direct.here().cloned().collect::<Vec<_>>() {
+            self.end_receiving(&topic);
+        }
+        self.interest_version
+    }
+
     /// The peers that receive a direct topic. One that is neither linked nor Up is left out.
     pub fn receivers(&self, topic: &[u8]) -> impl Iterator<Item = (&NodeId, Origin)> {
         let is_there = |origin| self.peers.get(&origin).is_some_and(|peer| peer.is_linked() || peer.up);

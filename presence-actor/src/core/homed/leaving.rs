@@ -1,0 +1,75 @@
+//! How a node that leaves hands its keys over, so that no call fails and none waits for a timer.
+//!
+//! 1. The node begins no new call, and waits for the answers to its open ones.
+//! 2. It closes: it carries nothing out any more, and its peers confirm what it has written.
+//! 3. It steps down: it says that it is not ready, which takes it out of every view, and releases all promises.
+//!
+//! Step 3 comes last because the next home does not ask this node what it knows. Only the node itself releases a
+//! promise: a goodbye that a third node reports may be an operator's `FORGET` of a home that still serves.
+
+use headcount_cluster::Hlc;
+
+use super::parking::Parking;
+use crate::core::State;
+use crate::error::{Error, Result};
+use crate::wire::Frame;
+
+/// A view that no node holds. A question for it releases a promise without bringing a new one, which would hold up the
+/// successor's return.
+const NO_VIEW: u64 = 0;
+
+/// How far a node has come with leaving.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stage {
+    #[default]
+    Staying,
+    Finishing,
+    Closed,
+    SteppedDown,
+}
+
+impl State {
+    /// Refuses new calls to keys' homes from now on. Returns whether all earlier ones have their answers.
+    pub fn finish_calls(&mut self) -> bool {
+        self.homed.stage = self.homed.stage.max(Stage::Finishing);
+        !self.homed.calls.are_waited_for()
+    }
+
+    pub(super) fn check_staying(&self) -> Result<()> {
+        if self.homed.stage == Stage::Staying { Ok(()) } else { Err(Error::Closed) }
+    }
+
+    /// This node leaves: it carries nothing out any more for others, and takes back what it asked for. What it promised
+    /// and remembers it keeps for as long as others may ask it.
+    pub(crate) fn close_homed(&mut self) {
+        self.homed.stage = self.homed.stage.max(Stage::Closed);
+        self.homed.parked = Parking::default();
+        self.close_waits();
+        self.close_calls();
+    }
+
+    /// Whether a node that leaves may go: it is no home, it knows what became of its calls, and no element is on its
+    /// way back.
+    pub(crate) fn are_calls_over(&self) -> bool {
+        self.homed.stage != Stage::Closed && self.homed.calls.are_over() && self.homed.returning.len() == 0
+    }
+
+    pub(super) fn may_step_down(&self) -> bool {
+        self.homed.stage == Stage::Closed && self.unconfirmed() == 0 && !self.is_confirming()
+    }
+
+    pub(super) fn step_down(&mut self) {
+        self.homed.stage = Stage::SteppedDown;
+        self.broadcast(&Frame::Agree { number: 0, view: NO_VIEW, until: Hlc::default() });
+        self.tell_readiness();
+    }
+
+    pub(super) fn has_stepped_down(&self) -> bool {
+        self.homed.stage == Stage::SteppedDown
+    }
+
+    /// Whether this node tells its peers that it is ready, so that keys have their home here.
+    pub(crate) fn says_ready(&self) -> bool {
+        self.readiness.is_ready() && !self.has_stepped_down()
+    }
+}

@@ -1,0 +1,66 @@
+//! Views that change among nodes that hear each other. No time passes here, so no timer can help.
+
+use headcount_cluster::GoneReason;
+
+use super::*;
+
+/// Delivers single frames, each on the link and with the work that `order` picks.
+fn shuffle(world: &mut World, order: &[usize]) {
+    let nodes = world.nodes.len();
+    for pick in order {
+        world.transmit(pick % nodes, 1);
+        world.deliver(pick % nodes, pick / nodes % nodes, false);
+        world.work();
+    }
+}
+
+/// Nodes 0 to 2 count each of six keys.
+fn count_all(world: &mut World) -> Vec<Call> {
+    (0..18).map(|call| world.call(call % 3, count(&format!("k{}", call / 3)))).collect()
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn a_goodbye_and_a_join_cost_no_call_its_answer_in_any_order_of_frames(
+        is_majority: bool,
+        orders in prop::array::uniform4(prop::collection::vec(0_usize..400, 0..200)),
+    ) {
+        let mut world = if is_majority { with_majority(4) } else { World::new(4) };
+        let mut calls = count_all(&mut world);
+        shuffle(&mut world, &orders[0]);
+        world.nodes[3].close();
+        calls.extend(count_all(&mut world));
+        shuffle(&mut world, &orders[1]);
+        calls.extend(count_all(&mut world));
+        world.flush();
+        prop_assert!(world.nodes[3].is_flushed());
+        prop_assert!(calls.iter_mut().all(|call| call.outcome().is_some()), "{calls:?}");
+        world.restart(3);
+        for order in &orders[2..] {
+            calls.extend(count_all(&mut world));
+            shuffle(&mut world, order);
+        }
+        world.flush();
+        let mut sums: Vec<i64> = calls.iter_mut().map(|call| call.outcome().unwrap().unwrap().into_number()).collect();
+        sums.sort_unstable();
+        prop_assert_eq!(sums, (0..90).map(|call| call / 6 + 1).collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn a_goodbye_that_is_only_reported_releases_no_promise() {
+    let mut world = World::new(3);
+    let name = world.key_of(2);
+    world.call(0, count(&name));
+    world.flush();
+    world.isolate(2);
+    let (home, now) = (world.origin(2), world.now);
+    world.nodes[0].handle_gone(&[home], GoneReason::Left, now);
+    let mut call = world.call(0, count(&name));
+    world.rounds(4);
+    assert_eq!(call.outcome(), None, "the old home may still serve");
+    world.rounds(6);
+    assert_eq!(call.outcome(), Some(Ok(Answer::Number(2))));
+}

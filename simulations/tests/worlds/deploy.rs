@@ -1,0 +1,101 @@
+//! Ordinary days: a fleet starts, and its nodes are restarted in turn while players call.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures::future::join_all;
+use headcount::{Asked, HomeRequires, Presence};
+use headcount_simulations::{Server, ServerResult, Simulation};
+use tokio::time::{Instant, sleep};
+
+use crate::reading::{LONG, secs};
+use crate::seeds::seeds;
+
+const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
+
+/// Twelve round trips at most, and less than a gossip round: no timer has ended such a wait.
+const LATENCY: Duration = Duration::from_millis(5);
+const SOME_ROUND_TRIPS: Duration = Duration::from_millis(120);
+
+/// Counts, locks, pops and asks without end. Any error fails the simulation.
+async fn playing(server: Server, longest: Arc<Mutex<Duration>>) -> ServerResult {
+    server.node().ready().await?;
+    let (presence, requests) = (server.presence(), server.node().requests());
+    let _serving = requests.serve("slow", async |_: Asked<()>| sleep(LATENCY * 4).await).await?;
+    let play = async |player: u32| {
+        let key = |kind: &str| format!("{kind} {} {} {player}", server.name(), server.start());
+        for turn in 0.. {
+            let began = Instant::now();
+            match turn % 3 {
+                0 => assert_eq!(presence.homed().incr(key("count")).await, Ok(turn / 3 + 1)),
+                1 => assert_eq!(presence.set_nx(key("lock"), "mine").await, Ok(turn == 1)),
+                _ => {
+                    presence.rpush(key("list"), turn).await.unwrap();
+                    assert_eq!(presence.lpop(key("list")).await, Ok(Some(turn.to_string().into())));
+                }
+            }
+            longest.lock().map(|mut longest| *longest = began.elapsed().max(*longest)).unwrap();
+            sleep(LATENCY).await;
+        }
+    };
+    let ask = async {
+        loop {
+            let mut replies = requests.ask_all::<()>("slow", &()).unwrap();
+            while let Some((node, reply)) = replies.recv().await {
+                // A server ends before its node, and a request may cross that news.
+                assert!(reply.err().is_none_or(|error| !error.may_have_been_carried_out()), "{node}");
+            }
+        }
+    };
+    tokio::join!(join_all((0..2).map(play)), ask).1
+}
+
+#[test]
+fn no_call_fails_or_waits_for_a_timer_while_all_nodes_are_restarted_in_turn() {
+    let fleets = [(HomeRequires::Any, 0), (HomeRequires::Majority, 0), (HomeRequires::Majority, 3)];
+    for (seed, (requires, voters)) in seeds(&[]).into_iter().map(|seed| (seed, fleets[seed as usize % 3])) {
+        let longest = Arc::new(Mutex::new(Duration::ZERO));
+        let noted = Arc::clone(&longest);
+        let simulation = Simulation::of(NAMES).seed(seed).latency(LATENCY / 5..LATENCY).configure(|config| {
+            config.home_requires = requires;
+            config.voters = NAMES[..voters].iter().map(ToString::to_string).collect();
+        });
+        simulation.tick(LATENCY / 5).node(move |server| playing(server, Arc::clone(&noted))).run(|world| {
+            world.start_all();
+            world.run_for(secs(2));
+            *longest.lock().unwrap() = Duration::ZERO;
+            for name in NAMES {
+                world.leave(name);
+                world.start(name);
+            }
+            world.run_for(secs(2));
+            let longest = *longest.lock().unwrap();
+            assert!((LATENCY..SOME_ROUND_TRIPS).contains(&longest), "{requires}, {voters} voters: {longest:?}");
+        });
+    }
+}
+
+#[test]
+fn calls_and_requests_that_were_begun_before_a_leave_get_their_answers() {
+    for requires in [HomeRequires::Any, HomeRequires::Majority] {
+        let serving = async |server: Server| -> ServerResult {
+            let _serving = server.node().requests().serve("slow", async |_: Asked<()>| sleep(secs(1)).await).await?;
+            std::future::pending().await
+        };
+        Simulation::of(["a", "b"]).configure(|config| config.home_requires = requires).node(serving).run(|world| {
+            world.start_all();
+            world.until("both serve", LONG, |world| world.node("b").requests().nodes("slow").len() == 2);
+            let node = world.node("b");
+            world.on("b", async move |presence| {
+                let homed = presence.homed();
+                let counts = join_all((0..20).map(|key| homed.incr(key.to_string())));
+                let mut replies = node.requests().ask_all::<()>("slow", &()).unwrap();
+                let (counts, _) = tokio::join!(biased; counts, node.leave());
+                assert_eq!(counts, vec![Ok(1); 20]);
+                for _ in 0..2 {
+                    assert_eq!(replies.recv().await.unwrap().1, Ok(()));
+                }
+            });
+        });
+    }
+}
