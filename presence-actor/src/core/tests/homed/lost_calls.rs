@@ -119,8 +119,8 @@ fn an_unconfirmed_pop_of_the_home_itself_loses_no_element_when_the_home_moves() 
     let (world, name, outcome) = after_return_of_home(&["a", "b"], pop);
     let mut left = world.elements(0, &name);
     left.sort();
-    assert_eq!(outcome, Some(Err(Error::TryAgain(TryAgain::NoAnswer))), "its home's agreement had lapsed");
-    assert_eq!(left, ["a", "b"], "it went back");
+    assert_eq!(outcome, Some(Ok(value("a"))), "the old home confirms before it hands over");
+    assert_eq!(left, ["b"]);
 }
 
 /// As with the pop before, but here nothing is left for the next home, which must not answer that there was nothing.
