@@ -114,6 +114,11 @@ impl Cluster {
         self.hub.admission.open()
     }
 
+    /// Whether only operators are let in, and other clients go to a node that is ready.
+    pub fn admit_only_operators(&self, only: bool) {
+        self.hub.admission.only_operators.set(only);
+    }
+
     /// What time it is in the cluster, by this node.
     pub fn clock(&self) -> Arc<dyn WallClock> {
         Arc::clone(&self.hub.clock) as _

@@ -56,6 +56,8 @@ pub struct ClusterConfig {
     pub join_timeout: Duration,
     /// Whether `start` fails when no seed is reached within `join_timeout`. Default false: go on alone.
     pub require_join: bool,
+    /// How many nodes belong together: while fewer are Up, all seeds are asked again. Default 0: not known.
+    pub fleet_size: usize,
     /// Each peer is asked this often whether it lives, 10 ms to 1 min. Default 1 s.
     pub heartbeat_interval: Duration,
     /// A link from which no byte came for this long is closed; at least twice `heartbeat_interval`. Default 4 s.
@@ -97,6 +99,7 @@ impl ClusterConfig {
             grace: DEFAULT_GRACE,
             join_timeout: Duration::from_secs(10),
             require_join: false,
+            fleet_size: 0,
             heartbeat_interval: Duration::from_secs(1),
             read_timeout: Duration::from_secs(4),
             connect_timeout: Duration::from_secs(2),

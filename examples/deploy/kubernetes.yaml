@@ -1,8 +1,9 @@
 # Three nodes that find each other by the name of a service. The image is yours: the program `headcount`, or your server
 # that embeds a node.
 #
-#   kubectl create secret generic headcount --from-literal=keys="$(headcount keygen)"
-#   --from-literal=http-token="$(headcount keygen)" kubectl apply -f kubernetes.yaml
+#   kubectl create secret generic headcount --from-literal=keys="$(headcount keygen)" \
+#     --from-literal=http-token="$(headcount keygen)"
+#   kubectl apply -f kubernetes.yaml
 apiVersion: v1
 kind: Service
 metadata:
@@ -23,7 +24,9 @@ metadata:
   name: headcount
 spec:
   serviceName: headcount
+  # HEADCOUNT_FLEET_SIZE below is the same number.
   replicas: 3
+  # No pod is ready alone, so none may wait for the one before it.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -37,6 +40,17 @@ spec:
       terminationGracePeriodSeconds: 30
       # Otherwise a service named headcount would set variables that a node takes for misspelt settings.
       enableServiceLinks: false
+      # The data lives as long as one pod does.
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app: headcount
+      # The group that may read the keys.
+      securityContext:
+        fsGroup: 7946
       containers:
         - name: node
           image: your-registry/your-server:1
@@ -46,7 +60,9 @@ spec:
               valueFrom: { fieldRef: { fieldPath: status.podIP } }
             - name: HEADCOUNT_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
-            # "[::]:7946" where pods have IPv6 addresses only.
+            # An update stops at the first pod that cannot reach the others.
+            - { name: HEADCOUNT_FLEET_SIZE, value: "3" }
+            # In a pod with an IPv6 address, 0.0.0.0 stands for [::].
             - { name: HEADCOUNT_LISTEN, value: "0.0.0.0:7946" }
             - { name: HEADCOUNT_ADVERTISE, value: "$(POD_IP)" }
             - { name: HEADCOUNT_SEEDS, value: "headcount:7946" }
@@ -71,5 +87,16 @@ spec:
         - name: secret
           secret:
             secretName: headcount
+            defaultMode: 0440
             items:
               - { key: keys, path: keys }
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: headcount
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app: headcount

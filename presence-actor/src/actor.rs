@@ -207,6 +207,7 @@ impl PresenceActor {
             | ClusterEvent::Frame { .. }
             | ClusterEvent::LeftOut(_)
             | ClusterEvent::SeedsTried { .. }
+            | ClusterEvent::Refused
             | ClusterEvent::Alone { .. } => {}
         }
     }

@@ -166,6 +166,8 @@ pub struct Limits {
     /// The nodes of which more than half must agree where `home_requires` is [`HomeRequires::Majority`], at most
     /// [`MAX_VOTERS`]. Default: none, so that all nodes count that are known.
     pub voters: BTreeSet<NodeId>,
+    /// How many nodes belong together; a node is ready once more than half have met. Default 0: it waits for none.
+    pub fleet_size: usize,
     /// How long rows of an owner that no membership knows stay hidden before they are dropped. Default 10 min.
     pub grace: Duration,
     /// The time between two gossip rounds. Default 200 ms.
@@ -198,6 +200,7 @@ impl Default for Limits {
             home_wait: Duration::from_secs(10),
             home_requires: HomeRequires::Any,
             voters: BTreeSet::new(),
+            fleet_size: 0,
             grace: DEFAULT_GRACE,
             gossip_interval: Duration::from_millis(200),
         }

@@ -57,6 +57,11 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
              five seconds",
             names(waits_for)
         ),
+        StateEvent::WaitsForFleet(shortfall) => warn!(
+            %node,
+            "this node is not ready, and {shortfall}. Start the others, or correct seeds, ports and keys. If the others \
+             are lost for good, `headcount ask ADDRESS PROCEED` lets this node go on without their data"
+        ),
         StateEvent::Unlinked { peers } => warn!(
             %node,
             "joining: this node has no link yet with {}, though gossip (UDP) reports them as up, and is not ready before it has one: open \

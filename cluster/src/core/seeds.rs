@@ -19,7 +19,7 @@ use super::dialing::{Purpose, Reached};
 use super::{Core, Output, Phase, Timer};
 use crate::backoff::Backoff;
 use crate::error::StartError;
-use crate::event::{ClusterEvent, Member};
+use crate::event::{ClusterEvent, Member, MemberState};
 use crate::id::{Incarnation, NodeId};
 use crate::limits::MAX_ADDRS_PER_SEED;
 use crate::link::handshake::Refusal;
@@ -140,7 +140,7 @@ impl Core {
     pub(super) fn probe_missing(&mut self) {
         let is_missing = |seed: &Seed| match &seed.outcome {
             Some(Outcome::Accepted(members)) => {
-                seed.is_range() || !members.iter().all(|member| self.is_up(&member.node))
+                seed.is_range() || self.lacks_nodes() || !members.iter().all(|member| self.is_up(&member.node))
             }
             Some(Outcome::Refused(_) | Outcome::Unreachable(_) | Outcome::Yourself) | None => true,
         };
@@ -158,6 +158,11 @@ impl Core {
                 Err(_) => self.outputs.push_back(Output::Resolve { seed, name: host_port.clone() }),
             }
         }
+    }
+
+    /// Whether fewer nodes are Up than belong together. A seed's name may stand for more of them by now.
+    fn lacks_nodes(&self) -> bool {
+        1 + self.members().filter(|(_, state)| *state == MemberState::Up).count() < self.config.fleet_size
     }
 
     /// The addresses of a seed's name are known, or cannot be, for the reason given.
@@ -178,8 +183,8 @@ impl Core {
             let linked = self.links.values().map(|kept| kept.link.peer()).find(|peer| peer.addr == addr).cloned();
             if addr == self.me.addr {
                 self.address_said(seed, addr, Outcome::Yourself);
-            } else if let Some(peer) = linked.filter(|_| spare > 0) {
-                // A range is asked again and again for the sake of its other ports.
+            } else if let Some(peer) = linked.filter(|_| spare > 0 || self.lacks_nodes()) {
+                // The seed is asked again and again for the sake of its other addresses.
                 self.address_said(seed, addr, Outcome::Accepted(vec![peer]));
             } else {
                 self.call(addr, Purpose::Probe(seed), None, None);
@@ -207,6 +212,10 @@ impl Core {
             Reached::Refused(refusal) => Outcome::Refused(refusal),
             Reached::Nobody(why) => Outcome::Unreachable(why),
         };
+        let is_of_fleet = |refusal: &Refusal| is_final(refusal) && !matches!(refusal, Refusal::OtherCluster { .. });
+        if self.lacks_nodes() && matches!(&outcome, Outcome::Refused(refusal) if is_of_fleet(refusal)) {
+            self.tell(ClusterEvent::Refused);
+        }
         self.address_said(seed, addr, outcome);
     }
 
@@ -405,11 +414,11 @@ impl Core {
     }
 
     /// Says that this node goes on alone. When others have found it, or a seed was reached and has gone, there is
-    /// nothing to warn of.
+    /// nothing to warn of. A node that waits for its fleet says that instead.
     fn tell_alone(&mut self) {
         self.seeds.may_be_alone = false;
         let tried = self.seeds.tried();
-        if self.membership.members().next().is_none() && !self.seeds.was_reached {
+        if self.membership.members().next().is_none() && !self.seeds.was_reached && !self.lacks_nodes() {
             self.log_alone(&tried);
         }
         self.tell(ClusterEvent::Alone { tried });
@@ -500,7 +509,7 @@ impl Seed {
             let seed = &self.name;
             warn!(
                 %node, addr = %seed,
-                "seed {seed} has not been reached for {bound:?}: {why}; this node goes on without it, and keeps asking without a further warning. \
+                "seed {seed} has not been reached for {bound:?}: {why}; this node keeps asking without a further warning. \
                  Start the seed, correct `seeds`, or open its port for UDP and TCP"
             );
         }

@@ -22,6 +22,11 @@ pub enum Role {
         /// The cluster that it means.
         cluster: String,
     },
+    /// A console that was refused as [`ClientRefusal::Unready`], and wants to know why.
+    Operator {
+        /// The cluster that it means.
+        cluster: String,
+    },
 }
 
 /// What a node replies to a client.

@@ -4,7 +4,7 @@
 //! has asked for clients once it can serve them. Invariant: a client counts against [`MAX_CLIENTS`] for as long as its
 //! [`Place`] lives, and against nothing of the nodes.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Stream;
 use crate::limits::MAX_CLIENTS;
-use crate::link::client::ClientRefusal;
+use crate::link::client::{ClientRefusal, Role};
 
 /// A client that was accepted. Frames follow on its connection in both directions.
 pub struct Client {
@@ -56,11 +56,17 @@ pub(crate) struct Admission {
     garbage: Arc<AtomicU64>,
     /// Unbounded, because there are no more clients than places.
     taker: RefCell<Option<UnboundedSender<Client>>>,
+    pub(crate) only_operators: Cell<bool>,
 }
 
 impl Admission {
     pub(crate) fn new() -> Self {
-        Self { places: Arc::new(Semaphore::new(MAX_CLIENTS)), garbage: Arc::default(), taker: RefCell::default() }
+        Self {
+            places: Arc::new(Semaphore::new(MAX_CLIENTS)),
+            garbage: Arc::default(),
+            taker: RefCell::default(),
+            only_operators: Cell::new(false),
+        }
     }
 
     /// Lets clients in from now on, and gives those that come.
@@ -70,12 +76,14 @@ impl Admission {
         clients
     }
 
-    /// The verdict on a client that means the cluster `theirs`, at a node of the cluster `ours`.
-    pub(crate) fn judge(&self, ours: &str, theirs: &str) -> Result<Place, ClientRefusal> {
+    /// The verdict on a client at a node of the cluster `ours`.
+    pub(crate) fn judge(&self, ours: &str, role: &Role) -> Result<Place, ClientRefusal> {
+        let (Role::Client { cluster: theirs } | Role::Operator { cluster: theirs }) = role;
         if ours != theirs {
             return Err(ClientRefusal::OtherCluster { theirs: ours.to_owned(), ours: theirs.to_owned() });
         }
-        if self.taker.borrow().as_ref().is_none_or(UnboundedSender::is_closed) {
+        let is_early = self.only_operators.get() && matches!(role, Role::Client { .. });
+        if is_early || self.taker.borrow().as_ref().is_none_or(UnboundedSender::is_closed) {
             return Err(ClientRefusal::Unready);
         }
         match Arc::clone(&self.places).try_acquire_owned() {

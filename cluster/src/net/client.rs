@@ -16,7 +16,7 @@ use crate::backoff::Backoff;
 use crate::config::is_host_port;
 use crate::id::NodeId;
 use crate::limits::MAX_ADDRS_PER_SEED;
-use crate::link::client::{Reception, Role, VERSIONS, decode_reception, encode};
+use crate::link::client::{ClientRefusal, Reception, Role, VERSIONS, decode_reception, encode};
 use crate::ports;
 
 /// Bound of a TCP connect, and again of the handshake after it.
@@ -48,6 +48,8 @@ pub struct ClientDialer {
     cluster: String,
     /// As `host:port`; the next to try is the first.
     nodes: Vec<String>,
+    /// Those that were not ready in the last search.
+    unready: Vec<String>,
     backoff: Backoff,
     rng: SmallRng,
 }
@@ -58,17 +60,18 @@ impl ClientDialer {
     pub fn new(world: World, cluster: String, nodes: Vec<String>) -> Self {
         let nodes = nodes.into_iter().flat_map(|node| ports::names(&node)).collect();
         let rng = SmallRng::seed_from_u64(world.rng_seed);
-        Self { world, cluster, nodes, backoff: Backoff::new(BACKOFF.0, BACKOFF.1), rng }
+        Self { world, cluster, nodes, unready: Vec::new(), backoff: Backoff::new(BACKOFF.0, BACKOFF.1), rng }
     }
 
     /// Tries each address once, until a node takes this client. Gives the connection, if there is one, and what went
     /// wrong at the addresses before, in words.
     pub async fn search(&mut self) -> (Option<Connected>, Vec<(String, String)>) {
         let mut failed = Vec::new();
+        self.unready.clear();
         for _ in 0..self.nodes.len() {
             let node = self.nodes[0].clone();
             self.nodes.rotate_left(1);
-            match self.dial(&node).await {
+            match self.dial(&node, Role::Client { cluster: self.cluster.clone() }).await {
                 Ok(connected) => {
                     self.backoff.reset();
                     return (Some(connected), failed);
@@ -79,18 +82,28 @@ impl ClientDialer {
         (None, failed)
     }
 
+    /// After a search in vain: connects as an operator to a node that was not ready, if it waits for its fleet.
+    pub async fn search_waiting(&mut self) -> Option<Connected> {
+        for node in std::mem::take(&mut self.unready) {
+            if let Ok(connected) = self.dial(&node, Role::Operator { cluster: self.cluster.clone() }).await {
+                return Some(connected);
+            }
+        }
+        None
+    }
+
     /// Waits before another search, each time longer.
     pub async fn pause(&mut self) {
         sleep(self.backoff.next_wait(&mut self.rng)).await;
     }
 
-    async fn dial(&self, node: &str) -> Result<Connected, String> {
+    async fn dial(&mut self, node: &str, role: Role) -> Result<Connected, String> {
         if !is_host_port(node) {
             return Err("this is no address; it must be host:port, such as 10.0.0.1:7946".to_owned());
         }
         let addrs =
             self.world.network.resolve(node).await.map_err(|error| format!("it cannot be resolved: {error}"))?;
-        let hello = encode(&Role::Client { cluster: self.cluster.clone() });
+        let hello = encode(&role);
         let mut reason = "the name has no address".to_owned();
         for addr in addrs.into_iter().take(MAX_ADDRS_PER_SEED) {
             match introduce(&*self.world.network, addr, CONNECT_TIMEOUT, &hello).await {
@@ -105,7 +118,10 @@ impl ClientDialer {
                     Ok(Reception::Accepted { node, max_frame_bytes }) => {
                         return Ok(Connected { stream, node, max_frame_bytes });
                     }
-                    Ok(Reception::Refused(refusal)) => reason = format!("the node there refused: {refusal}"),
+                    Ok(Reception::Refused(refusal)) => {
+                        self.unready.extend((refusal == ClientRefusal::Unready).then(|| node.to_owned()));
+                        reason = format!("the node there refused: {refusal}");
+                    }
                     Err(error) => reason = error.to_string(),
                 },
                 Err(error) => reason = error.to_string(),

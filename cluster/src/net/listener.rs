@@ -21,7 +21,7 @@ use super::hub::Hub;
 use super::{Listener, Stream, session};
 use crate::event::Member;
 use crate::limits::{CLIENT_FRAME_BYTES, MAX_PENDING_HANDSHAKES, MAX_PENDING_OF_ADDRESS};
-use crate::link::client::{self, Reception, Role, decode_role};
+use crate::link::client::{self, Reception, decode_role};
 use crate::link::handshake::{
     Answer, Hello, Intent, PREFIX_BYTES, PROTOCOL_MAX, PROTOCOL_MIN, Refusal, Versions, decode_hello, decode_prefix,
     encode,
@@ -182,8 +182,8 @@ async fn greet(hub: &Rc<Hub>, stream: &mut Box<dyn Stream>, from: SocketAddr) ->
 }
 
 async fn greet_client(hub: &Hub, stream: &mut Box<dyn Stream>, from: SocketAddr, body: &[u8]) -> Result<Met, String> {
-    let Role::Client { cluster } = decode_role(body).map_err(|error| error.to_string())?;
-    let (reception, met) = match hub.admission.judge(&hub.config.cluster, &cluster) {
+    let role = decode_role(body).map_err(|error| error.to_string())?;
+    let (reception, met) = match hub.admission.judge(&hub.config.cluster, &role) {
         Ok(place) => {
             let node = hub.config.node.clone();
             (Reception::Accepted { node, max_frame_bytes: CLIENT_FRAME_BYTES }, Met::Client(place))

@@ -3,6 +3,7 @@
 use headcount_cluster::{GoneReason, NodeId, Origin};
 
 use super::notices::Memory;
+use super::peer::fleet::Shortfall;
 use super::peer::readiness::ReadyBy;
 
 /// What the core wants its shell to know or to do.
@@ -67,6 +68,8 @@ pub enum StateEvent {
         /// The nodes that it has not met.
         waits_for: Vec<NodeId>,
     },
+    /// This node has met too few of its fleet to be ready.
+    WaitsForFleet(Shortfall),
     /// This node joins, and has no link to some that are Up.
     Unlinked {
         /// Those.

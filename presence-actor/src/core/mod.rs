@@ -34,6 +34,7 @@ use rand::rngs::SmallRng;
 pub use self::event::StateEvent;
 use self::homed::Homed;
 use self::notices::Notices;
+pub use self::peer::fleet::Shortfall;
 use self::peer::forgetting::Forgetting;
 use self::peer::load::Loading;
 use self::peer::peers::Peers;

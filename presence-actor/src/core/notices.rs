@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use headcount_cluster::{NodeId, Origin, WallMs};
 
 use super::homed::quorum::Quorum;
-use super::{State, StateEvent};
+use super::{Shortfall, State, StateEvent};
 
 /// Per cent of `max_memory_bytes` from which on memory is short, and below which it is not any more.
 const SHORT_FROM: usize = 80;
@@ -18,7 +18,8 @@ const SHORT_UNTIL: usize = 70;
 /// Gossip rounds after which a joiner says for which nodes it waits. A second at the default interval.
 const JOINING_ROUNDS: u64 = 5;
 
-/// Gossip rounds after which a joiner says with which nodes it has no link. Five seconds at the default interval.
+/// Gossip rounds after which a joiner says with which nodes it has no link, or that too few have met. Five seconds at
+/// the default interval.
 const UNLINKED_ROUNDS: u64 = 25;
 
 /// How long a peer's fast clock is not spoken of again.
@@ -43,6 +44,7 @@ pub(crate) struct Notices {
     lacks_majority: bool,
     joining: bool,
     unlinked: bool,
+    shortfall: Option<Shortfall>,
     /// When it was last said of a peer that its clock is ahead.
     fast_clocks: BTreeMap<Origin, WallMs>,
 }
@@ -69,6 +71,14 @@ impl State {
         self.notice_majority();
         self.notice_joining();
         self.notice_unlinked();
+        self.notice_shortfall();
+    }
+
+    fn notice_shortfall(&mut self) {
+        let shortfall = self.shortfall().filter(|_| self.life.round() >= UNLINKED_ROUNDS);
+        if std::mem::replace(&mut self.notices.shortfall, shortfall) != shortfall {
+            self.events.extend(shortfall.map(StateEvent::WaitsForFleet));
+        }
     }
 
     fn notice_memory(&mut self) {

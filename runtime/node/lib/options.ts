@@ -34,6 +34,8 @@ export interface NodeOptions {
   httpToken?: string;
   joinTimeout?: Time;
   requireJoin?: boolean;
+  /** How many nodes belong together. `ready()` waits until more than half of them have met. */
+  fleetSize?: number;
   gossipInterval?: Time;
   detectionTime?: Time;
   grace?: Time;

@@ -82,7 +82,11 @@ impl Caller {
         let keyring = key.and_then(|key| Keyring::new(vec![key], KeyMode::Require).ok());
         let world = World::real().sealed(keyring.as_ref(), cluster);
         let mut dialer = ClientDialer::new(world, cluster.to_owned(), nodes);
-        let (connected, failed) = dialer.search().await;
+        let (mut connected, failed) = dialer.search().await;
+        // An emitter would reach no socket through a node that waits for its fleet. A console can ask it why.
+        if connected.is_none() && then != Then::GoOn {
+            connected = dialer.search_waiting().await;
+        }
         let Some(connected) = connected else { return Err(ClientError::NoNode { tried: failed }) };
         let standing = Arc::new(Mutex::new(Standing { node: Some(connected.node.to_string()), failed }));
         let (calls, queued) = mpsc::unbounded_channel();

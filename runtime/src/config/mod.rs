@@ -16,7 +16,7 @@ mod setting;
 mod source;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -79,6 +79,9 @@ pub struct Config {
     pub join_timeout: Duration,
     /// Fail instead of going on alone. Default false.
     pub require_join: bool,
+    /// How many nodes belong together, at most 500: a node is ready once more than half of them have met. It may differ
+    /// between nodes while a fleet grows or shrinks. Default 0: a node waits for no number of others.
+    pub fleet_size: usize,
     /// Time between gossip rounds, 50 ms to 5 s; the same on all nodes. Default 200 ms.
     pub gossip_interval: Duration,
     /// A silent node is Down, and its owned rows hidden, after about this time: 2 to 100 gossip intervals. Default 3 s.
@@ -88,14 +91,13 @@ pub struct Config {
     /// What must hold for a key's home to carry commands out; the same on all nodes. Default [`HomeRequires::Any`].
     pub home_requires: HomeRequires,
     /// The names of the nodes of which more than half must agree where `home_requires` is [`HomeRequires::Majority`]:
-    /// an odd few that are always to run, at most
-    /// 31. Default: none, so that all known nodes count.
+    /// an odd few that are always to run, at most 31. Default: none, so that all known nodes count.
     pub voters: Vec<String>,
     /// A Redis in place of a cluster; then only the name and `limits` of the other settings mean anything.
     pub redis: RedisConfig,
     /// Caps of the node's state and topics. `limits.grace` follows [`Config::grace`], `limits.gossip_interval`
     /// [`Config::gossip_interval`], `limits.home_requires` [`Config::home_requires`], `limits.voters`
-    /// [`Config::voters`].
+    /// [`Config::voters`], `limits.fleet_size` [`Config::fleet_size`].
     pub limits: Limits,
 }
 
@@ -115,6 +117,7 @@ impl Default for Config {
             seeds: Vec::new(),
             join_timeout: Duration::from_secs(10),
             require_join: false,
+            fleet_size: 0,
             gossip_interval: Duration::from_millis(200),
             detection_time: Duration::from_secs(3),
             grace: DEFAULT_GRACE,
@@ -134,7 +137,7 @@ impl Config {
     pub fn cluster_config(&self) -> Result<ClusterConfig, ConfigError> {
         setting::check_ranges(self)?;
         self.voter_ids()?;
-        let (listen, spare_ports) = range("listen", &self.listen)?;
+        let (listen, spare_ports) = self.local_range("listen", &self.listen)?;
         let advertise = self.advertised(listen, spare_ports)?;
         self.http_addrs()?;
         let mut cluster = ClusterConfig::new(self.node_id(advertise)?, listen);
@@ -163,6 +166,7 @@ impl Config {
         cluster.seeds.clone_from(&self.seeds);
         cluster.join_timeout = self.join_timeout;
         cluster.require_join = self.require_join;
+        cluster.fleet_size = self.fleet_size;
         cluster.grace = self.grace;
         cluster.max_frame_bytes = MAX_FRAME_BYTES;
         self.set_detection(&mut cluster)?;
@@ -187,7 +191,7 @@ impl Config {
     /// Where HTTP is answered: at the first of these that is free. Empty: nowhere.
     pub(crate) fn http_addrs(&self) -> Result<Vec<SocketAddr>, ConfigError> {
         let Some(text) = &self.http else { return Ok(Vec::new()) };
-        let (addr, spare_ports) = range("http", text)?;
+        let (addr, spare_ports) = self.local_range("http", text)?;
         let token = self.http_token.as_ref().map(String::len);
         if token.is_some_and(|bytes| bytes < MIN_TOKEN_BYTES) {
             return Err(ConfigError::bad_value("http_token", "shorter", format!("at least {MIN_TOKEN_BYTES} bytes")));
@@ -234,6 +238,7 @@ impl Config {
     /// The caps of the presence layer.
     pub fn presence_limits(&self) -> Limits {
         let mut limits = self.limits.clone();
+        limits.fleet_size = self.fleet_size;
         limits.grace = self.grace;
         limits.gossip_interval = self.gossip_interval;
         limits.home_requires = self.home_requires;
@@ -288,6 +293,7 @@ impl Config {
             ("seeds", self.seeds != idle.seeds),
             ("join_timeout", self.join_timeout != idle.join_timeout),
             ("require_join", self.require_join != idle.require_join),
+            ("fleet_size", self.fleet_size != idle.fleet_size),
             ("gossip_interval", self.gossip_interval != idle.gossip_interval),
             ("detection_time", self.detection_time != idle.detection_time),
             ("grace", self.grace != idle.grace),
@@ -367,13 +373,21 @@ impl Config {
         self.name_or(&format!(":{drawn:08x}"))
     }
 
+    /// Where to listen. `0.0.0.0` means all addresses, so it becomes `[::]` where peers are told one of IPv6: the same
+    /// settings then serve pods of both kinds.
+    fn local_range(&self, key: &'static str, text: &str) -> Result<(SocketAddr, u16), ConfigError> {
+        let (mut addr, spare_ports) = range(key, text)?;
+        if addr.ip().is_unspecified() && self.advertise.as_deref().and_then(address).is_some_and(|at| at.is_ipv6()) {
+            addr.set_ip(Ipv6Addr::UNSPECIFIED.into());
+        }
+        Ok((addr, spare_ports))
+    }
+
     /// Where other nodes reach this one. Port 0 is the one that it gets.
     fn advertised(&self, listen: SocketAddr, spare_ports: u16) -> Result<SocketAddr, ConfigError> {
         match &self.advertise {
             Some(text) => {
-                let ip = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
-                let addr = text.parse().or_else(|_| ip.parse().map(|ip| SocketAddr::new(ip, 0)));
-                addr.map_err(|_| {
+address(text).ok_or_else(|| {
                     ConfigError::bad_value(
                         "advertise",
                         format!("{text:?}"),
@@ -425,6 +439,12 @@ impl Config {
         cluster.heartbeat_interval = (cluster.read_timeout / 4).min(Duration::from_secs(1));
         Ok(())
     }
+}
+
+/// An IP address, with port 0 where it has none.
+fn address(text: &str) -> Option<SocketAddr> {
+    let ip = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
+    text.parse().or_else(|_| ip.parse().map(|ip| SocketAddr::new(ip, 0))).ok()
 }
 
 /// An address with a port, and how many ports after that stand in for it.
@@ -517,6 +537,17 @@ mod tests {
             let config =
                 Config { listen: listen.to_owned(), advertise: advertise.map(str::to_owned), ..Config::default() };
             assert_eq!(config.cluster_config().unwrap().advertise, expected.parse().unwrap(), "{config:?}");
+        }
+    }
+
+    #[test]
+    #[cfg(feature = "http")]
+    fn all_addresses_are_those_of_ipv6_too_where_peers_are_told_one() {
+        for (advertise, all) in [("fd00::1", "::"), ("[fd00::1]:1", "::"), ("10.0.0.5", "0.0.0.0")] {
+            let [advertise, http, http_token] = [advertise, "0.0.0.0:2", "0123456789abcdef"].map(|it| Some(it.into()));
+            let config = Config { listen: "0.0.0.0:1".into(), advertise, http, http_token, ..Config::default() };
+            let bound = [config.cluster_config().unwrap().listen, config.http_addrs().unwrap()[0]];
+            assert_eq!(bound.map(|addr| addr.ip().to_string()), [all, all]);
         }
     }
 

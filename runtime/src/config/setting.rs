@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use headcount_cluster::limits::MAX_INCARNATIONS;
 use headcount_cluster::{Key, KeyMode};
 use headcount_presence::HomeRequires;
 use headcount_presence::limits::LONGEST_MESSAGE_BYTES;
@@ -39,6 +40,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     Setting { key: "seeds", slot: Slot::Texts(|c| &mut c.seeds) },
     Setting { key: "join_timeout", slot: Slot::Time(|c| &mut c.join_timeout, None) },
     Setting { key: "require_join", slot: Slot::Switch(|c| &mut c.require_join) },
+    Setting { key: "fleet_size", slot: Slot::Count(|c| &mut c.fleet_size, (0, MAX_INCARNATIONS)) },
     Setting { key: "gossip_interval", slot: Slot::Time(|c| &mut c.gossip_interval, None) },
     Setting { key: "detection_time", slot: Slot::Time(|c| &mut c.detection_time, None) },
     Setting { key: "grace", slot: Slot::Time(|c| &mut c.grace, None) },

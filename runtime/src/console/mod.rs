@@ -41,6 +41,11 @@ pub trait Asked: Sync {
     /// Why not.
     fn forget(&self, name: &str) -> Result<(), String>;
 
+    /// Ends the wait for the fleet. Returns whether there was one.
+    fn proceed(&self) -> bool {
+        false
+    }
+
     /// The answer to `STATS`.
     fn stats(&self) -> String;
 
@@ -56,11 +61,19 @@ impl Asked for Node {
 
     async fn members(&self) -> Result<String, Error> {
         let me = (self.me(), self.stats().cluster.is_out_of_reach);
-        Ok(report::members(&me, &self.member_details(), &self.given_up()))
+        let lines = report::members(&me, &self.member_details(), &self.given_up());
+        Ok(match self.shortfall() {
+            Some(shortfall) => lines.replacen('\n', &format!("  {shortfall}\n"), 1),
+            None => lines,
+        })
     }
 
     fn forget(&self, name: &str) -> Result<(), String> {
         self.forget(name).map_err(|reason| reason.to_string())
+    }
+
+    fn proceed(&self) -> bool {
+        self.proceed()
     }
 
     fn stats(&self) -> String {
@@ -109,6 +122,8 @@ pub async fn execute<N: Asked>(node: &N, presence: &N::Presence, request: Reques
             Ok(()) => reply::text(&Reply::Ok),
             Err(reason) => reply::error(&format!("ERR {} is not written off: {reason}", reply::word(name.as_bytes()))),
         },
+        Request::Proceed if node.proceed() => reply::text(&Reply::Ok),
+        Request::Proceed => reply::error("ERR this node does not wait for its fleet, so nothing has changed"),
         Request::Stats => node.stats(),
         Request::Digest => format!("\"{:016x}\"\n", node.digest()?),
         Request::Ping(None) => "PONG\n".to_owned(),

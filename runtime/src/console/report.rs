@@ -22,7 +22,8 @@ Keys       EXISTS key.., DEL key.., EXPIRE key seconds, PERSIST key, TTL key
 Topics     SUBSCRIBE topic.., PSUBSCRIBE pattern.., UNSUBSCRIBE [topic..], PUNSUBSCRIBE [pattern..],
            PUBLISH topic message, CHANNELS [pattern]
 Presence   OWNED command..   the same command, but its rows leave with this node
-Cluster    MEMBERS, FORGET name (of a node that will not come back), STATS, DIGEST, PING [message]
+Cluster    MEMBERS, FORGET name (of a node that will not come back), STATS, DIGEST, PING [message],
+           PROCEED (a node that waits for its fleet goes on without it)
 Console    HELP, QUIT (ends it; a node's own console makes the node leave, as Ctrl-D does on a terminal, even while a pop waits)
 Quote values with blanks: \"hello all\" with \\n \\t \\xHH \\\" inside, or 'single quotes'.
 ";

@@ -22,6 +22,8 @@ pub enum Request {
     Members,
     /// Writes a node off.
     Forget(String),
+    /// Ends the wait for the fleet.
+    Proceed,
     Stats,
     Digest,
     Ping(Option<Bytes>),
@@ -37,6 +39,7 @@ impl Request {
             Self::Unsubscribe(..)
             | Self::Members
             | Self::Forget(_)
+            | Self::Proceed
             | Self::Stats
             | Self::Ping(_)
             | Self::Help
@@ -61,13 +64,14 @@ impl Request {
             ("members", 0) => Self::Members,
             ("forget", 1) => Self::Forget(String::from_utf8_lossy(&args[0]).into_owned()),
             ("stats" | "info", 0) => Self::Stats,
+            ("proceed", 0) => Self::Proceed,
             ("digest", 0) => Self::Digest,
             ("ping", 0 | 1) => Self::Ping(args.first().cloned()),
             ("help", _) => Self::Help,
             ("quit" | "exit", 0) => Self::Quit,
             (
                 "owned" | "homed" | "subscribe" | "psubscribe" | "members" | "forget" | "stats" | "info" | "digest"
-                | "ping" | "quit" | "exit",
+                | "proceed" | "ping" | "quit" | "exit",
                 _,
             ) => {
                 return Err(Error::WrongArity { command: name });

@@ -102,7 +102,10 @@ impl Desk {
             }
             "/health" => return text(StatusCode::OK, "ok\n"),
             "/ready" if self.node.is_ready() => return text(StatusCode::OK, "ready\n"),
-            "/ready" => return text(StatusCode::SERVICE_UNAVAILABLE, "joining\n"),
+            "/ready" => {
+                let why = self.node.shortfall().map(|shortfall| format!(": this node {shortfall}")).unwrap_or_default();
+                return text(StatusCode::SERVICE_UNAVAILABLE, format!("joining{why}\n"));
+            }
             // Nothing of the node is in them.
             "/" => return page("text/html; charset=utf-8", include_str!("page/index.html")),
             "/page.css" => return page("text/css", include_str!("page/page.css")),
@@ -138,7 +141,7 @@ impl Desk {
     async fn ask_all(&self, target: &str) -> Response<Full<Bytes>> {
         match fleet::ask(&self.node, target).await {
             Ok(told) => with_type(JSON, facts::json(&told)),
-            Err(error) => with_status(StatusCode::SERVICE_UNAVAILABLE, with_type(TEXT, format!("{error}\n"))),
+            Err(error) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")),
         }
     }
 
@@ -186,11 +189,8 @@ const TEXT: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
 const SCRIPT: &str = "text/javascript";
 
-fn text(status: StatusCode, words: &'static str) -> Response<Full<Bytes>> {
-    with_status(status, with_type(TEXT, words))
-}
-
-fn with_status(status: StatusCode, mut response: Response<Full<Bytes>>) -> Response<Full<Bytes>> {
+fn text(status: StatusCode, words: impl Into<Bytes>) -> Response<Full<Bytes>> {
+    let mut response = with_type(TEXT, words);
     *response.status_mut() = status;
     response
 }

@@ -75,6 +75,13 @@ impl NodeBuilder {
         self
     }
 
+    /// How many nodes belong together. The node is [ready](crate::Node::ready) only once more than half of them have
+    /// met, so a rolling update stops at the first node that cannot reach the others.
+    pub fn fleet_size(mut self, nodes: usize) -> Self {
+        self.config.fleet_size = nodes;
+        self
+    }
+
     /// How long peers keep the hidden rows of a silent node before they drop them.
     pub fn grace(mut self, grace: Duration) -> Self {
         self.config.grace = grace;

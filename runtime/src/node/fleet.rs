@@ -2,6 +2,7 @@
 
 use headcount_cluster::{Member, MemberDetails, NodeId};
 use headcount_presence::ForgetError;
+use headcount_presence::core::Shortfall;
 
 use super::Node;
 
@@ -22,6 +23,22 @@ impl Node {
     /// majority of all nodes.
     pub fn given_up(&self) -> Vec<NodeId> {
         self.shared.read(|state, _| state.given_up())
+    }
+
+    /// Lets a node that waits for its [fleet](super::NodeBuilder::fleet_size) go on without the others, and without
+    /// their data. Returns whether it had waited.
+    pub fn proceed(&self) -> bool {
+        let had_waited = self.shared.write(|state, _| state.proceed());
+        if had_waited {
+            tracing::warn!(node = %self.me().node, "this node was told to go on without the rest of its fleet");
+            self.shared.wake();
+        }
+        had_waited
+    }
+
+    /// Why this node waits for its fleet, if it does.
+    pub(crate) fn shortfall(&self) -> Option<Shortfall> {
+        self.shared.read(|state, _| state.shortfall())
     }
 
     /// Writes off a node that will not come back: it counts towards no majority any more. Every linked node hears of

@@ -132,6 +132,7 @@ impl Node {
     }
 
     /// Waits until this node has all data that the cluster had when it joined, or knows that it is the first.
+    /// With a [`fleet_size`](NodeBuilder::fleet_size) it also waits until more than half of the fleet have met.
     ///
     /// # Errors
     /// [`NodeError::Stopped`] when the node stopped before.
@@ -172,7 +173,6 @@ impl Node {
     }
 
     /// Whether it has all data that the cluster had when it joined.
-    #[cfg(any(feature = "http", feature = "metrics"))]
     pub(crate) fn is_ready(&self) -> bool {
         self.ready.borrow().is_some()
     }

@@ -17,7 +17,7 @@ pub(super) struct Runner {
     pub(super) node: Node,
     pub(super) ready: watch::Sender<Option<ReadyBy>>,
     pub(super) stopped: watch::Sender<Option<StopReason>>,
-    /// From when the node is ready: without the cluster's data it cannot answer for the cluster.
+    /// From when the node is ready, or waits for its fleet.
     pub(super) clients: Option<ServedClients>,
 }
 
@@ -28,6 +28,9 @@ impl Runner {
         mut ordered: mpsc::Receiver<Order>,
         gossip_interval: Duration,
     ) {
+        if self.node.shared.read(|state, _| state.limits().fleet_size) > 0 {
+            self.serve_clients();
+        }
         let mut refresh = tokio::time::interval(gossip_interval);
         refresh.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -57,7 +60,7 @@ impl Runner {
         match event {
             PresenceEvent::Ready(by) => {
                 self.ready.send_replace(Some(by));
-                self.clients.get_or_insert_with(|| ServedClients::serve(self.cluster.clients(), self.node.clone()));
+                self.serve_clients();
             }
             PresenceEvent::Member { member, state, reason } => self.node.view.note_member(member, state, reason),
             PresenceEvent::DeclareGone(origin, reason) => self.cluster.declare_gone(origin, reason),
@@ -65,6 +68,12 @@ impl Runner {
             PresenceEvent::Superseded(by) => return Some(StopReason::Superseded { by }),
         }
         None
+    }
+
+    /// A node without the cluster's data cannot answer for the cluster, so it lets only operators in.
+    fn serve_clients(&mut self) {
+        self.cluster.admit_only_operators(!self.node.is_ready());
+        self.clients.get_or_insert_with(|| ServedClients::serve(self.cluster.clients(), self.node.clone()));
     }
 
     async fn leave(self) -> LeaveReport {

@@ -5,11 +5,11 @@ use std::process::{Output, Stdio};
 
 use crate::process::{Node, Plan, cluster, program, state_of};
 
-fn ask(node: &Node, words: &[&str]) -> Output {
+pub(crate) fn ask(node: &Node, words: &[&str]) -> Output {
     program().args(["ask", node.address(), "--cluster", "test"]).args(words).output().unwrap()
 }
 
-fn text(output: &Output) -> String {
+pub(crate) fn text(output: &Output) -> String {
     String::from_utf8(output.stdout.clone()).unwrap()
 }
 

@@ -8,15 +8,12 @@ use serde::Deserialize as _;
 use serde_yaml_ng::{Deserializer, Value};
 
 use crate::http::get;
+use crate::keys::keygen;
 use crate::process::{Node, Plan, free_address, program};
 
 const SETTINGS: &str = include_str!("../../../examples/deploy/headcount.toml");
 const UNIT: &str = include_str!("../../../examples/deploy/headcount.service");
 const MANIFEST: &str = include_str!("../../../examples/deploy/kubernetes.yaml");
-
-fn keygen() -> String {
-    String::from_utf8(program().arg("keygen").output().unwrap().stdout).unwrap()
-}
 
 fn leaves(node: &mut Node) {
     node.signal(Signal::TERM);
@@ -36,6 +33,7 @@ fn the_command_of_the_unit_starts_a_node_that_leaves_when_it_is_told_to() {
         .replace("10.0.0.1:7946", &plan.address)
         .replace(r#", "10.0.0.2:7946", "10.0.0.3:7946""#, "")
         .replace("/etc/headcount/keys", keys.to_str().unwrap())
+        .replace("fleet_size = 3", "fleet_size = 1")
         .replace("127.0.0.1:7948", &door);
     std::fs::write(&settings, text).unwrap();
     let line = UNIT.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/local/bin/headcount ")).unwrap();
@@ -46,6 +44,14 @@ fn the_command_of_the_unit_starts_a_node_that_leaves_when_it_is_told_to() {
     node.ready();
     assert_eq!(get(&door, "/health", "").0, 200);
     leaves(&mut node);
+}
+
+#[test]
+fn the_unit_gives_up_when_each_start_waits_for_its_name_in_vain() {
+    let number = |name: &str| UNIT.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok()).unwrap();
+    // The last question to the seeds may begin just before the time is over.
+    let start = 2 * headcount::Config::default().join_timeout.as_secs() + number("RestartSec=");
+    assert!(start * number("StartLimitBurst=") < number("StartLimitIntervalSec="));
 }
 
 /// A pod of the manifest.
@@ -84,10 +90,13 @@ fn start(container: &Value, plan: Plan, values: &HashMap<&str, String>, places: 
 fn the_pods_of_the_manifest_find_each_other_and_answer_their_probes() {
     let documents: Vec<Value> =
         Deserializer::from_str(MANIFEST).map(|document| Value::deserialize(document).unwrap()).collect();
-    let [service, set] = &documents[..] else { panic!("{} documents", documents.len()) };
+    let [service, set, budget] = &documents[..] else { panic!("{} documents", documents.len()) };
     let name = service["metadata"]["name"].as_str().unwrap();
     assert_eq!(service["spec"]["selector"], set["spec"]["template"]["metadata"]["labels"]);
     let container = &set["spec"]["template"]["spec"]["containers"][0];
+    assert_eq!(budget["spec"]["selector"], set["spec"]["selector"]);
+    let size = container["env"].as_sequence().unwrap().iter().find(|it| it["name"] == "HEADCOUNT_FLEET_SIZE").unwrap();
+    assert_eq!(size["value"].as_str().unwrap().parse().ok(), set["spec"]["replicas"].as_u64());
     let directory = tempfile::tempdir().unwrap();
     let keys = directory.path().join("keys");
     std::fs::write(&keys, keygen()).unwrap();

@@ -4,14 +4,14 @@ use std::fs;
 
 use crate::process::{Node, Plan, plans, program, state_of, values};
 
-fn keygen() -> String {
+pub(crate) fn keygen() -> String {
     let made = program().arg("keygen").output().unwrap();
     assert!(made.status.success());
     String::from_utf8(made.stdout).unwrap().trim().to_owned()
 }
 
 /// A plan whose settings come from a file.
-fn with(plan: Plan, settings: &str, directory: &tempfile::TempDir) -> Plan {
+pub(crate) fn with(plan: Plan, settings: &str, directory: &tempfile::TempDir) -> Plan {
     let file = directory.path().join(format!("{}.toml", plan.name));
     fs::write(&file, settings).unwrap();
     plan.flags(&["--config", file.to_str().unwrap()])

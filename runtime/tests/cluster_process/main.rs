@@ -9,6 +9,7 @@
 //! - `commands`: what is written on one node is read on the others
 //! - `joining`: seeds, dead or alive, and who is refused
 //! - `faults`: crashes, stops, returns, goodbyes
+//! - `fleet`: nodes that wait for each other
 //! - `demo`: the other task of the program
 //! - `emit`: a packet to sockets
 //! - `keys`: clusters that take only those who have a key
@@ -32,6 +33,8 @@ mod demo;
 mod deploy;
 mod emit;
 mod faults;
+#[cfg(feature = "http")]
+mod fleet;
 #[cfg(feature = "http")]
 mod http;
 #[cfg(feature = "redis")]

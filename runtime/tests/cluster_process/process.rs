@@ -53,6 +53,12 @@ impl Plan {
         self
     }
 
+    /// The same, found only by others.
+    #[cfg(feature = "http")]
+    pub(crate) fn without_seeds(self) -> Self {
+        Self { seeds: Vec::new(), ..self }
+    }
+
     /// The same in another cluster.
     pub(crate) fn cluster(mut self, cluster: &str) -> Self {
         cluster.clone_into(&mut self.cluster);

@@ -99,3 +99,33 @@ fn calls_and_requests_that_were_begun_before_a_leave_get_their_answers() {
         });
     }
 }
+
+#[test]
+fn a_fleet_is_ready_once_more_than_half_have_met_in_whatever_order_they_start() {
+    for (size, order) in [(2, &["b", "a"][..]), (3, &["a", "c"]), (4, &["d", "a", "c"]), (5, &["e", "d", "a"])] {
+        Simulation::of(NAMES[..size].to_vec()).configure(|config| config.fleet_size = size).run(|world| {
+            for name in order {
+                world.run_for(secs(15));
+                assert!(!order.iter().any(|name| world.is_ready(name)), "of {size}, before {name}");
+                world.boot(name);
+            }
+            world.until("they are ready", LONG, |world| order.iter().all(|name| world.is_ready(name)));
+        });
+    }
+}
+
+#[test]
+fn a_restarted_node_that_reaches_no_other_is_not_ready_until_it_does() {
+    Simulation::of(["a", "b", "c"]).configure(|config| config.fleet_size = 3).run(|world| {
+        world.start_all();
+        world.on("c", async |presence| presence.sadd("players", "alice").await.unwrap());
+        world.leave("c");
+        world.partition(&["a", "b"], &["c"]);
+        world.boot("c");
+        world.run_for(secs(30));
+        assert!(!world.is_ready("c"));
+        world.heal();
+        world.until("c is ready", LONG, |world| world.is_ready("c"));
+        assert_eq!(world.read("c", async |presence| presence.scard("players").await), Ok(1));
+    });
+}

@@ -5,6 +5,7 @@
 //! a slow peer costs no memory and loses no operation. Messages are queued, bounded, and remember after which of
 //! this node's operations they were published, so that a subscriber who reads finds what was written before.
 
+pub(crate) mod fleet;
 pub(crate) mod forgetting;
 pub(crate) mod load;
 pub(crate) mod peers;

@@ -1,7 +1,8 @@
 //! When a node has what the cluster knew as it joined.
 //!
 //! A node is ready when it has caught up with what a ready peer knew at their first contact, and has met all nodes that
-//! this peer knew, so that they know its subscriptions. A node that finds no ready peer may be the first.
+//! this peer knew, so that they know its subscriptions. A node that finds no ready peer may be the first. Before
+//! either, it may have to meet enough of its [`fleet`](super::fleet).
 //!
 //! When several start at once and none is ready, the one with the smallest name becomes the first, and the others catch
 //! up with it. It waits before that: after all seeds have died, the surviving nodes look for the seeds' successors and
@@ -15,6 +16,7 @@ use headcount_cluster::pace::FOUND_ROUNDS;
 use headcount_cluster::{NodeId, Origin};
 
 use super::Peer;
+use super::fleet::Fleet;
 use crate::core::{State, StateEvent};
 use crate::limits::LONELY_ROUNDS;
 use crate::wire::WireVector;
@@ -58,6 +60,7 @@ impl fmt::Display for ReadyBy {
 #[derive(Debug, Default)]
 pub(crate) struct Readiness {
     ready: Option<ReadyBy>,
+    pub(super) fleet: Fleet,
     /// Once each seed was tried.
     seeds_tried: Option<SeedsTried>,
     alone: Option<Vec<(String, String)>>,
@@ -158,7 +161,7 @@ impl State {
     }
 
     pub(crate) fn update_readiness(&mut self) {
-        if self.readiness.is_ready() {
+        if self.readiness.is_ready() || self.shortfall().is_some() {
             return;
         }
         if let Some(by) = self.judge_readiness()

@@ -73,6 +73,10 @@ pub(crate) struct NodeTask {
     /// Exit when no seed is reached, instead of going on alone
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) require_join: Option<String>,
+    /// How many nodes belong together; this one is ready once more than half of them have met [default: it waits for
+    /// no number]
+    #[arg(long, value_name = "NODES")]
+    pub(crate) fleet_size: Option<String>,
     /// Where the data is: `cluster`, or a Redis as redis://user:password@host:port/database. Other users of the machine
     /// can see flags, so put a password into `HEADCOUNT_BACKEND` or the configuration file [default: cluster]
     #[arg(long, value_name = "cluster|REDIS-URL")]

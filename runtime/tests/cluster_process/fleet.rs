@@ -1,0 +1,48 @@
+//! Nodes that know how many belong together.
+
+use crate::ask::{ask, text};
+use crate::http::get;
+use crate::keys::{keygen, with};
+use crate::process::{Plan, free_address, plans};
+
+#[test]
+fn a_node_without_its_fleet_says_why_it_is_not_ready_and_goes_on_when_told_to() {
+    let door = free_address();
+    let flags = ["--fleet-size", "3", "--join-timeout", "100ms", "--http", &door];
+    let mut node = Plan::new("a").seeds([&Plan::new("elsewhere")]).flags(&flags).spawn();
+    let why = "waits for its fleet: 1 of 3 nodes (fleet_size) have met, and it needs 2";
+    node.logs(why);
+    assert!(!node.log().contains("goes on"), "{}", node.log());
+    assert_eq!(get(&door, "/health", "").0, 200);
+    assert_eq!(get(&door, "/ready", ""), (503, format!("joining: this node {why}\n")));
+    assert!(text(&ask(&node, &["MEMBERS"])).contains(why));
+    assert!(text(&ask(&node, &["SCARD", "players"])).starts_with("(error) LOADING"));
+    let emitter = headcount::Emitter::connect_to("test", node.address());
+    let refused = tokio::runtime::Runtime::new().unwrap().block_on(emitter).unwrap_err();
+    assert!(refused.to_string().contains("takes no clients"), "{refused}");
+
+    assert_eq!(text(&ask(&node, &["PROCEED"])), "OK\n");
+    assert!(node.ready().ends_with("by=alone"));
+    assert_eq!(get(&door, "/ready", "").0, 200);
+    assert!(text(&ask(&node, &["PROCEED"])).contains("does not wait"));
+}
+
+#[test]
+fn two_of_three_with_another_key_begin_no_second_fleet() {
+    let directory = tempfile::tempdir().unwrap();
+    let [a, b, c] = plans(["a", "b", "c"]);
+    let [old, new] = [keygen(), keygen()].map(|key| format!("keys = [{:?}]\nfleet_size = 3", key.trim()));
+    // Before the old node: two that are refused from their start never get as far as accepting each other.
+    let mut first = with(b, &new, &directory).spawn();
+    first.logs("listens at");
+    let survivor = with(a.clone().without_seeds(), &old, &directory).spawn();
+    first.logs("refused this node");
+    let mut second = with(c, &new, &directory).spawn();
+    for node in [&first, &second] {
+        node.logs("2 of 3 nodes (fleet_size) have met, and it needs 3, because a seed has refused its key");
+    }
+    survivor.kill();
+    let _third = with(a, &new, &directory).start();
+    first.ready();
+    second.ready();
+}
