@@ -89,6 +89,12 @@ pub struct RefusalCounts {
 }
 
 impl RefusalCounts {
+    /// The refusals that an operator has to mend. The others happen whenever nodes come and go.
+    pub fn mistakes(&self) -> u64 {
+        let of_settings = self.other_cluster + self.other_setting + self.no_key;
+        of_settings + self.incompatible_version + self.name_in_use + self.cluster_full
+    }
+
     pub(crate) fn count(&mut self, refusal: &Refusal) {
         let counter = match refusal {
             Refusal::OtherCluster { .. } => &mut self.other_cluster,

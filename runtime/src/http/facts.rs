@@ -32,6 +32,11 @@ pub(super) enum Question {
 struct Overview {
     address: String,
     is_ready: bool,
+    /// Zero where it is not set.
+    fleet_size: usize,
+    waits_for_fleet: bool,
+    /// Since it last refused a caller for its key, name or settings.
+    refused_seconds_ago: Option<u64>,
     stats: NodeStats,
     /// The nodes with which not all is well, and what is wrong.
     troubles: BTreeMap<String, &'static str>,
@@ -89,6 +94,9 @@ fn overview(node: &Node) -> Bytes {
     json(&Overview {
         address: me.addr.to_string(),
         is_ready: node.is_ready(),
+        fleet_size: node.exchange.limits().fleet_size,
+        waits_for_fleet: node.shortfall().is_some(),
+        refused_seconds_ago: node.view.refused_at.lock().map(|at| at.elapsed().as_secs()),
         stats: node.stats(),
         troubles: troubles.collect(),
         busiest_keys,

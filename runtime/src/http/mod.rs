@@ -1,13 +1,14 @@
 //! What a node tells over HTTP: to probes, to Prometheus, and to people with `curl`.
 //!
-//! The node's own thread answers, so `/health` says that it still does its work. A connection has one request and a few
-//! seconds, and there are few at a time, so that nobody can hold the node up from here.
+//! The node's own thread answers, so `/health` says that it still does its work.
 //!
+//! - `connections`: how many there may be, and for how long
 //! - `metrics`: the figures in Prometheus' format
 //! - `facts`: what a node tells of itself, as JSON; `fleet`: the same of all nodes
 //! - `members`: who is there; `key`: what a key holds; `warnings`: what the log said last
 //! - `page`: what a browser shows of them
 
+mod connections;
 mod facts;
 mod fleet;
 mod key;
@@ -15,44 +16,33 @@ mod members;
 mod metrics;
 mod warnings;
 
-use std::convert::Infallible;
 use std::net::IpAddr;
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::body::Incoming;
-use hyper::header::{AUTHORIZATION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, HeaderMap, HeaderValue};
+use hyper::header::{
+    ALLOW, AUTHORIZATION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, HeaderMap, HeaderName, HeaderValue,
+    WWW_AUTHENTICATE,
+};
 use hyper::http::uri::{Authority, PathAndQuery};
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
-use hyper_util::rt::TokioIo;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
 
+use self::connections::{listen, serve};
 use self::facts::Question;
 pub(crate) use self::fleet::answer_others;
 pub use self::warnings::LastWarnings;
 use crate::{Config, Node, NodeError};
 
-/// How long a connection may take.
-const PATIENCE: Duration = Duration::from_secs(5);
-
-/// Connections at a time; more wait for their turn.
-const MOST: usize = 32;
-
 /// Answers for a node at the first address of the setting `http` that is free, until this thread ends. All that tells
 /// of the node, but for `/health` and `/ready`, needs the token if there is one.
 pub(crate) fn open(node: &Node, config: &Config) -> Result<(), NodeError> {
-    let listen = config.http_addrs()?;
-    let Some((&addr, spare)) = listen.split_first() else { return Ok(()) };
+    let addrs = config.http_addrs()?;
+    let Some((&addr, spare)) = addrs.split_first() else { return Ok(()) };
     let others = spare.last().map(|last| format!(", and as little at the ports up to {}", last.port()));
     let failed = |reason| NodeError::Http { addr, reason: format!("{reason}{}", others.as_deref().unwrap_or("")) };
-    let listener = std::net::TcpListener::bind(&listen[..]).map_err(failed)?;
-    let listener = listener.set_nonblocking(true).and_then(|()| TcpListener::from_std(listener)).map_err(failed)?;
+    let listener = spare.iter().fold(listen(addr), |bound, next| bound.or_else(|_| listen(*next))).map_err(failed)?;
     let at = listener.local_addr().map_err(failed)?;
     tracing::info!(node = %node.me().node, "a page, /health, /ready, /metrics, /members and /stats are at http://{at}");
     tokio::task::spawn_local(serve(listener, Rc::new(Desk { node: node.clone(), token: config.http_token.clone() })));
@@ -64,36 +54,10 @@ struct Desk {
     token: Option<String>,
 }
 
-async fn serve(listener: TcpListener, desk: Rc<Desk>) {
-    let mut open = JoinSet::new();
-    loop {
-        tokio::select! {
-            biased;
-            Some(_) = open.join_next() => {}
-            accepted = listener.accept(), if open.len() < MOST => match accepted {
-                Ok((stream, _)) => drop(open.spawn_local(timeout(PATIENCE, attend(stream, Rc::clone(&desk))))),
-                // It fails when file descriptors run out, and would fail again at once.
-                Err(_) => sleep(Duration::from_millis(100)).await,
-            },
-        }
-    }
-}
-
-async fn attend(stream: TcpStream, desk: Rc<Desk>) {
-    let answer = service_fn(|request: Request<Incoming>| {
-        let desk = Rc::clone(&desk);
-        async move { Ok::<_, Infallible>(desk.answer(&request).await) }
-    });
-    let served = http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), answer).await;
-    if let Err(error) = served {
-        tracing::debug!(%error, "an HTTP connection ended early");
-    }
-}
-
 impl Desk {
     async fn answer(&self, request: &Request<Incoming>) -> Response<Full<Bytes>> {
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
-            return text(StatusCode::METHOD_NOT_ALLOWED, "only GET is answered here\n");
+            return with(ALLOW, "GET, HEAD", text(StatusCode::METHOD_NOT_ALLOWED, "only GET is answered here\n"));
         }
         let path = request.uri().path();
         match path {
@@ -112,6 +76,7 @@ impl Desk {
             "/page.js" => return page(SCRIPT, include_str!("page/page.js")),
             "/nodes.js" => return page(SCRIPT, include_str!("page/nodes.js")),
             "/ring.js" => return page(SCRIPT, include_str!("page/ring.js")),
+            "/states.js" => return page(SCRIPT, include_str!("page/states.js")),
             "/key.js" => return page(SCRIPT, include_str!("page/key.js")),
             "/made.js" => return page(SCRIPT, include_str!("page/made.js")),
             _ => {}
@@ -160,10 +125,8 @@ impl Desk {
         if is_token(token, headers.get(AUTHORIZATION)) {
             return Ok(());
         }
-        Err(text(
-            StatusCode::UNAUTHORIZED,
-            "this needs the header `Authorization: Bearer` with the node's `http_token`\n",
-        ))
+        let words = "this needs the header `Authorization: Bearer` with the node's `http_token`\n";
+        Err(with(WWW_AUTHENTICATE, "Bearer realm=\"headcount\"", text(StatusCode::UNAUTHORIZED, words)))
     }
 }
 
@@ -197,15 +160,16 @@ fn text(status: StatusCode, words: impl Into<Bytes>) -> Response<Full<Bytes>> {
 
 /// A part of the page, which loads nothing from elsewhere and runs no script but its own.
 fn page(kind: &'static str, content: &'static str) -> Response<Full<Bytes>> {
-    let mut response = with_type(kind, content);
     let rules = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; \
                  frame-ancestors 'none'";
-    response.headers_mut().insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(rules));
-    response
+    with(CONTENT_SECURITY_POLICY, rules, with_type(kind, content))
 }
 
 fn with_type(kind: &'static str, body: impl Into<Bytes>) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::new(body.into()));
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    with(CONTENT_TYPE, kind, Response::new(Full::new(body.into())))
+}
+
+fn with(header: HeaderName, value: &'static str, mut response: Response<Full<Bytes>>) -> Response<Full<Bytes>> {
+    response.headers_mut().insert(header, HeaderValue::from_static(value));
     response
 }

@@ -10,6 +10,7 @@ use futures::{Stream, StreamExt};
 use headcount_cluster::{Cluster, ClusterStats, GoneReason, Member, MemberDetails, MemberState};
 use parking_lot::Mutex;
 use tokio::sync::broadcast;
+use tokio::time::Instant;
 
 /// Member events that wait for a slow listener. Beyond it the oldest are dropped, and `current()` is still right.
 const MEMBER_EVENTS: usize = 1024;
@@ -66,6 +67,8 @@ pub(crate) struct View {
     /// This node first.
     pub(super) members: Mutex<Vec<(Member, MemberState)>>,
     pub(super) cluster: Mutex<ClusterStats>,
+    /// When this node last refused a caller for what an operator has to mend.
+    pub(crate) refused_at: Mutex<Option<Instant>>,
     pub(super) details: Mutex<Vec<MemberDetails>>,
     pub(super) events: broadcast::Sender<MemberEvent>,
 }
@@ -75,13 +78,18 @@ impl View {
         Self {
             members: Mutex::new(vec![(cluster.me(), MemberState::Up)]),
             cluster: Mutex::new(cluster.stats()),
+            refused_at: Mutex::default(),
             details: Mutex::default(),
             events: broadcast::Sender::new(MEMBER_EVENTS),
         }
     }
 
     pub(crate) fn refresh(&self, cluster: &Cluster) {
-        *self.cluster.lock() = cluster.stats();
+        let stats = cluster.stats();
+        if stats.refused.mistakes() > self.cluster.lock().refused.mistakes() {
+            *self.refused_at.lock() = Some(Instant::now());
+        }
+        *self.cluster.lock() = stats;
         *self.details.lock() = cluster.details();
     }
 

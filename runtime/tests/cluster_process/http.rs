@@ -7,12 +7,15 @@ use crate::process::{Node, Plan, free_address};
 
 /// The status and the body of an answer.
 pub(crate) fn get(address: &str, path: &str, header: &str) -> (u16, String) {
-    let mut stream = TcpStream::connect(address).unwrap();
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: {address}\r\n{header}\r\n").unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
+    let answer = send(address, &format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n{header}\r\n"));
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
     (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
+}
+
+fn send(address: &str, request: &str) -> String {
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.write_all(request.as_bytes()).unwrap();
+    std::io::read_to_string(stream).unwrap()
 }
 
 fn start(name: &str, http: &str, seeds: &[&Plan]) -> Node {
@@ -132,6 +135,8 @@ fn what_is_more_than_a_probe_needs_the_token_where_there_is_one() {
     for header in ["", "Authorization: Bearer correct horse batterz\r\n", "Authorization: Bearer \r\n"] {
         assert_eq!(get(&door, "/metrics", header).0, 401, "{header}");
     }
+    assert!(send(&door, "GET /stats HTTP/1.0\r\n\r\n").contains("\r\nwww-authenticate: Bearer "));
+    assert!(send(&door, "POST /health HTTP/1.0\r\n\r\n").contains("\r\nallow: GET, HEAD\r\n"));
     for scheme in ["Bearer", "bearer"] {
         assert_eq!(get(&door, "/metrics", &format!("Authorization: {scheme} correct horse battery\r\n")).0, 200);
     }
@@ -146,4 +151,22 @@ fn what_is_more_than_a_probe_needs_the_token_where_there_is_one() {
         let error = refused.error();
         assert!(error.contains(words) && !error.contains("short\""), "{error}");
     }
+}
+
+#[test]
+fn a_probe_does_not_wait_for_idle_connections_to_end() {
+    let door = free_address();
+    let _node = start("a", &door, &[]);
+    let half = format!("GET /stats HTTP/1.1\r\nCookie: {}", "x".repeat(30_000));
+    let says = ["", &half, "GET /metrics HTTP/1.0\r\n\r\n"].into_iter().cycle().take(600);
+    let connect = |said: &str| {
+        let mut stream = TcpStream::connect(&door).unwrap();
+        stream.write_all(said.as_bytes()).unwrap();
+        stream
+    };
+    let mut others: Vec<TcpStream> = says.map(connect).collect();
+    assert_eq!([get(&door, "/health", "").0, get(&door, "/ready", "").0], [200, 200]);
+    // A hundred idle ones came between this and the probes, and it is still served.
+    write!(others[450], "GET /health HTTP/1.0\r\n\r\n").unwrap();
+    assert!(std::io::read_to_string(&others[450]).unwrap().ends_with("ok\n"));
 }

@@ -1,6 +1,7 @@
 // All nodes: who is there, how the links are, what each does, and what it warns of.
 import { bytes, element, number, row, time } from "./made.js";
 import { drawRing } from "./ring.js";
+import { headline, judge, worstFirst } from "./states.js";
 
 const byId = (id) => document.getElementById(id);
 const orNothing = (value, shown) => (value === null ? "" : shown(value));
@@ -15,29 +16,17 @@ function links({ answer, error } = {}, isUp) {
   return element("td", troubles.join(", ") || (answer ? "all" : ""), troubles.length ? "bad text" : "");
 }
 
-/** What a node is, in a word. One that joins cannot answer for the cluster yet. */
-const stateOf = ({ state }, { answer } = {}) => (state === "up" && answer && !answer.is_ready ? "joining" : state);
-
 function memberRow(member, told, isUp) {
-  const state = stateOf(member, told);
+  const [state = "up"] = member.states;
   return row(
     element("td", member.name, state === "up" ? "" : "bad"),
-    element("td", member.address),
     element("td", state, state === "up" ? "good" : "bad"),
     links(told, isUp),
+    element("td", member.address),
     element("td", orNothing(member.state_for_seconds, (seconds) => (seconds ? time(seconds) : "now")), "number"),
     element("td", orNothing(member.round_trip_seconds, time), "number"),
     element("td", orNothing(member.clock_ahead_seconds, (ahead) => `${ahead < 0 ? "−" : "+"}${time(Math.abs(ahead))}`), "number"),
   );
-}
-
-/** How the cluster does, in a sentence. */
-function heading(members, told) {
-  const troubled = members.filter((member) => stateOf(member, told[member.name]) !== "up");
-  const all = `${members.length} ${members.length === 1 ? "node" : "nodes"}`;
-  if (!troubled.length) return `${all}, all up`;
-  const words = troubled.slice(0, 5).map((member) => `${member.name} is ${stateOf(member, told[member.name])}`);
-  return `${all}: ${words.join(", ")}${troubled.length > 5 ? ` and ${troubled.length - 5} more` : ""}`;
 }
 
 /** What each node had counted when. */
@@ -113,19 +102,20 @@ function put(id, rows) {
 export function showNodes(members, told, search) {
   const [me] = members;
   document.title = `${me.name} · headcount`;
-  byId("title").textContent = heading(members, told);
   byId("me").textContent = me.name;
   const byName = (a, b) => a.localeCompare(b, "en", { numeric: true });
-  const sorted = [...members].sort((a, b) => byName(a.name, b.name));
+  const sorted = judge(members, told).sort((a, b) => byName(a.name, b.name));
+  const { text, isWell } = headline(sorted, told[me.name]?.answer?.fleet_size);
+  Object.assign(byId("title"), { textContent: text, className: isWell ? "" : "bad" });
   const up = new Set(members.filter(({ state }) => state === "up").map(({ name }) => name));
   const answers = Object.entries(told).filter(([, { answer }]) => answer).map(([name, { answer }]) => [name, answer]);
   answers.sort(([a], [b]) => byName(a, b));
-  put("members", sorted.map((member) => memberRow(member, told[member.name], (name) => up.has(name))));
-  const nodes = sorted.map((member) => ({ name: member.name, isUp: stateOf(member, told[member.name]) === "up" }));
+  put("members", sorted.toSorted(worstFirst).map((member) => memberRow(member, told[member.name], (name) => up.has(name))));
+  const nodes = sorted.map(({ name, states }) => ({ name, isUp: !states.length, isHeard: Boolean(told[name]?.answer) }));
   const troubles = Object.fromEntries(answers.map(([name, answer]) => [name, answer.troubles]));
   drawRing(byId("ring"), nodes, (a, b) => Boolean(troubles[a]?.[b] || troubles[b]?.[a]));
   const silent = sorted.filter(({ name }) => !told[name]?.answer).map(({ name }) => row(element("td", name), element("td", "does not answer", "bad")));
-  put("load", [...loadRows(answers), ...silent]);
+  put("load", [...silent, ...loadRows(answers)]);
   put("keys", busiest(answers, "busiest_keys").map(([name, rate]) => {
     // A key that is no text is shown as the console shows it, and nobody could type it.
     if (name.startsWith('"')) return busyRow(name, rate);

@@ -1,0 +1,75 @@
+//! Connections to the HTTP address.
+//!
+//! A connection has one request and a few seconds. When there are too many, the oldest ends and the new one never
+//! waits: a probe asks at once, so it has its answer before idle or slow connections can crowd it out.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::task::{spawn_local, yield_now};
+use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+
+use super::Desk;
+
+/// How long a connection may take.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Connections at a time: a quarter of the file descriptors that a process usually may have.
+const MAX_CONNECTIONS: usize = 256;
+
+/// New connections after which the open ones get their turn.
+const IN_ONE_TURN: usize = 16;
+
+/// Connections that the system holds until this node takes them. A probe beyond it would lose a second.
+const BACKLOG: u32 = 4096;
+
+/// The longest head of a request.
+const MAX_HEAD_BYTES: usize = 128 * 1024;
+
+pub(super) fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    // On Windows this would let two processes have one port.
+    socket.set_reuseaddr(cfg!(unix))?;
+    socket.bind(addr)?;
+    socket.listen(BACKLOG)
+}
+
+pub(super) async fn serve(listener: TcpListener, desk: Rc<Desk>) {
+    let mut open = VecDeque::<AbortOnDropHandle<_>>::new();
+    loop {
+        for _ in 0..IN_ONE_TURN {
+            let accepted = listener.accept().await;
+            open.retain(|connection| !connection.is_finished());
+            if let Ok((stream, _)) = accepted {
+                open.truncate(MAX_CONNECTIONS - 1);
+                open.push_front(AbortOnDropHandle::new(spawn_local(timeout(
+                    PATIENCE,
+                    attend(stream, Rc::clone(&desk)),
+                ))));
+            } else {
+                // File descriptors have run out.
+                open.truncate(open.len() / 2);
+                sleep(Duration::from_millis(10)).await;
+            }
+        }
+        yield_now().await;
+    }
+}
+
+async fn attend(stream: TcpStream, desk: Rc<Desk>) {
+    let answer = service_fn(async |request| Ok::<_, Infallible>(desk.answer(&request).await));
+    let mut http = http1::Builder::new();
+    http.keep_alive(false).max_buf_size(MAX_HEAD_BYTES);
+    if let Err(error) = http.serve_connection(TokioIo::new(stream), answer).await {
+        tracing::debug!(%error, "an HTTP connection ended early");
+    }
+}
