@@ -269,6 +269,8 @@ async fn look_after_gossip(hub: &Rc<Hub>, was_crowded: bool) -> bool {
     let Some(gossip) = hub.gossip() else {
         return was_crowded;
     };
+    let heartbeats = gossip.heartbeats().await;
+    hub.drive(|core, now| core.handle_heartbeats(now, &heartbeats));
     let known = gossip.known_incarnations().await;
     hub.count(|stats| stats.known_incarnations = known);
     if let Some(reason) = gossip.has_died() {

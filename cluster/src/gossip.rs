@@ -142,6 +142,13 @@ impl Gossip {
         count
     }
 
+    /// The number of each incarnation's last heartbeat, by whatever way it came.
+    pub(crate) async fn heartbeats(&self) -> Vec<(Origin, u64)> {
+        let chitchat = self.handle.chitchat();
+        let beat = |(id, state): (_, &NodeState)| Some((member(id)?.origin(), state.heartbeat().into()));
+        chitchat.lock().await.node_states().iter().filter_map(beat).collect()
+    }
+
     /// Whether chitchat's task has ended, and why. Nothing but a defect, or a broken socket, ends it.
     pub(crate) fn has_died(&self) -> Option<String> {
         let end = self.handle.termination_watcher().now_or_never()?;
@@ -189,10 +196,14 @@ impl LiveWatch {
 }
 
 /// Ids that are no names of ours cannot come from a node of ours, and are nobody.
-fn sighting((id, state): (&ChitchatId, &NodeState)) -> Option<Sighting> {
+fn member(id: &ChitchatId) -> Option<Member> {
     let node = NodeId::new(&*id.node_id).ok()?;
+    Some(Member { node, incarnation: Incarnation(id.generation_id), addr: id.gossip_advertise_addr })
+}
+
+fn sighting((id, state): (&ChitchatId, &NodeState)) -> Option<Sighting> {
     Some(Sighting {
-        member: Member { node, incarnation: Incarnation(id.generation_id), addr: id.gossip_advertise_addr },
+        member: member(id)?,
         left: state.get(LEFT_KEY).is_some(),
         broken_links: state.get(BROKEN_KEY).map(origins),
     })
@@ -317,19 +328,20 @@ impl SeamSocket {
     /// What has come, by either way. Safe to drop between polls.
     async fn next(&mut self) -> std::io::Result<(SocketAddr, Result<ChitchatMessage, &'static str>)> {
         tokio::select! {
-            biased;
-            Some(Detoured { node_at, message, .. }) = self.from_links.recv() => {
-                self.answers_link = true;
-                Ok((node_at, self.seam.read(&message)))
-            }
-            received = self.seam.datagrams.recv_from(&mut self.incoming) => {
-                let (length, from) = received?;
-                self.answers_link = false;
-                self.detour.heard(from);
-                self.seam.counters.silent.lock().unwrap_or_else(PoisonError::into_inner).remove(&from);
-                Ok((from, self.seam.read(self.incoming.get(..length).unwrap_or_default())))
-            }
-        }
+                   biased;
+                   Some(Detoured { node_at, message, .. }) = self.from_links.recv() => {
+                       self.answers_link = true;
+        self.detour.heard_by_link(node_at);
+                       Ok((node_at, self.seam.read(&message)))
+                   }
+                   received = self.seam.datagrams.recv_from(&mut self.incoming) => {
+                       let (length, from) = received?;
+                       self.answers_link = false;
+                       self.detour.heard(from);
+                       self.seam.counters.silent.lock().unwrap_or_else(PoisonError::into_inner).remove(&from);
+                       Ok((from, self.seam.read(self.incoming.get(..length).unwrap_or_default())))
+                   }
+               }
     }
 }
 

@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// Unanswered questions after which it is no loss of single datagrams.
+/// Questions that only the link has answered, after which it is no loss of single datagrams. A process that stands
+/// still answers by neither way, and that says nothing of UDP.
 const NO_LOSS: u32 = 10;
 
 /// Addresses that are remembered at most. Beyond it the memory starts afresh.
@@ -16,7 +17,15 @@ const MAX_ADDRESSES: usize = 2_048;
 /// Which addresses answer questions by datagrams.
 #[derive(Debug, Default)]
 pub struct Detour {
-    unanswered: BTreeMap<SocketAddr, u32>,
+    unanswered: BTreeMap<SocketAddr, ByLink>,
+}
+
+/// What came over the link since the last datagram.
+#[derive(Debug, Default)]
+struct ByLink {
+    answers: u32,
+    /// Whether any came since the last question. A process that wakes up answers many at once.
+    has_answered: bool,
 }
 
 /// What to do with a question besides sending it as a datagram.
@@ -36,13 +45,17 @@ impl Detour {
         if self.unanswered.len() >= MAX_ADDRESSES {
             self.unanswered.clear();
         }
-        let unanswered = self.unanswered.entry(to).or_default();
-        *unanswered = unanswered.saturating_add(1);
-        match *unanswered {
-            0 | 1 => Ask::ByDatagram,
-            2..=NO_LOSS => Ask::ByLinkToo,
-            _ => Ask::ByLinkForLong,
-        }
+        let Some(link) = self.unanswered.get_mut(&to) else {
+            self.unanswered.insert(to, ByLink::default());
+            return Ask::ByDatagram;
+        };
+        link.answers = link.answers.saturating_add(std::mem::take(&mut link.has_answered).into());
+        if link.answers < NO_LOSS { Ask::ByLinkToo } else { Ask::ByLinkForLong }
+    }
+
+    /// Gossip came over the link with the node at an address.
+    pub fn heard_by_link(&mut self, from: SocketAddr) {
+        self.unanswered.entry(from).and_modify(|link| link.has_answered = true);
     }
 
     /// A datagram came from an address.
@@ -64,6 +77,11 @@ mod tests {
         );
         detour.heard(addr);
         assert_eq!(detour.ask(addr), Ask::ByDatagram);
-        assert_eq!((0..20).map(|_| detour.ask(addr)).last(), Some(Ask::ByLinkForLong));
+        assert_eq!((0..20).map(|_| detour.ask(addr)).last(), Some(Ask::ByLinkToo), "the process may stand still");
+        let answered = (0..20).map(|_| {
+            detour.heard_by_link(addr);
+            detour.ask(addr)
+        });
+        assert_eq!(answered.collect::<Vec<_>>().pop(), Some(Ask::ByLinkForLong));
     }
 }

@@ -173,12 +173,12 @@ impl Core {
     }
 
     fn note_failure(&mut self, node: &NodeId, error: &str) {
-        let is_up = self.is_up(node);
         let Some(dialer) = self.dialers.get_mut(node) else { return };
         let since = *dialer.failing_since.get_or_insert(dialer.began);
         let (me, member) = (&self.me.node, &dialer.member);
         debug!(node = %me, peer = %member.node, addr = %member.addr, error, "no link yet");
-        if self.now >= since + UNLINKED && is_up && !std::mem::replace(&mut dialer.is_told, true) {
+        if self.now >= since + UNLINKED && self.reach.is_broken(member) && !std::mem::replace(&mut dialer.is_told, true)
+        {
             warn!(
                 node = %me, peer = %member.node, addr = %member.addr,
                 "{} is up by gossip (UDP), but no link can be made to {} (TCP): {error}; the two nodes exchange no data. Check the \

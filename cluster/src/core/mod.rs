@@ -345,7 +345,8 @@ impl Core {
                 MembershipEvent::Down(member) => {
                     let (node, grace) = (&member.node, self.config.grace);
                     let silent = format_args!(
-                        "{node} is silent; what it owns is hidden until it returns, and dropped if it does not return within {grace:?}"
+                        "{node} is silent; what it owns is hidden until it returns, and dropped if it does not return within {grace:?}. \
+                         Start it again if its process has ended; otherwise look at its machine and its network"
                     );
                     self.told.change(self.now, &member, Level::Warning, silent);
                     self.tell(ClusterEvent::MemberDown(member));

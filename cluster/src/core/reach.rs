@@ -30,6 +30,11 @@ pub(super) struct Reach {
 const SETTLED_ROUNDS: u32 = 3;
 
 impl Reach {
+    /// Whether a member lives, and its link has been broken for a while.
+    pub(super) fn is_broken(&self, member: &Member) -> bool {
+        self.watched.get(&member.origin()).is_some_and(|watched| watched.is_broken)
+    }
+
     /// Whether no key has its home on a member.
     pub(super) fn is_left_out(&self, member: &Member) -> bool {
         self.left_out.contains(&member.origin())
@@ -44,6 +49,8 @@ struct Watched {
     since: Duration,
     /// When something came on its last link.
     heard: Option<Duration>,
+    /// The number of its last heartbeat in gossip, and when that came.
+    beat: Option<(u64, Duration)>,
     is_broken: bool,
 }
 
@@ -54,15 +61,20 @@ impl Watched {
             (self.is_linked, self.since) = (heard.is_some(), now);
         }
         self.heard = heard.or(self.heard);
-        // A node that has died is Down before its link counts as broken. A first link takes its time while many nodes
-        // start.
+        // A first link takes its time while many nodes start.
         let broken_from =
             self.heard.map_or(self.since + config.detection_time() * 2, |heard| heard + config.read_timeout);
         self.is_broken = if self.is_linked {
             self.is_broken && now < self.since + config.detection_time()
         } else {
-            self.is_broken || now >= broken_from
+            self.is_broken || now >= broken_from && self.has_lived(broken_from.saturating_sub(config.read_timeout / 4))
         };
+    }
+
+    /// Whether the member has lived at a moment, for all that gossip says. In a large cluster a dead node is Up for
+    /// seconds longer than its links last.
+    fn has_lived(&self, at: Duration) -> bool {
+        self.beat.is_none_or(|(_, came)| came >= at)
     }
 }
 
@@ -70,6 +82,15 @@ impl Core {
     /// Whether not all live nodes can reach this one.
     pub fn is_out_of_reach(&self) -> bool {
         self.reach.is_left_out(&self.me)
+    }
+
+    /// Takes the numbers of the members' last heartbeats in gossip.
+    pub fn handle_heartbeats(&mut self, now: Duration, heartbeats: &[(Origin, u64)]) {
+        for (origin, number) in heartbeats {
+            if let Some(watched) = self.reach.watched.get_mut(origin) {
+                watched.beat = watched.beat.filter(|(last, _)| last == number).or(Some((*number, now)));
+            }
+        }
     }
 
     /// Since when there is no link with a member; `None` when one has just ended.
@@ -92,7 +113,7 @@ impl Core {
         let mut before = std::mem::take(&mut self.reach.watched);
         for (member, _) in self.membership.members().filter(|(_, state)| *state == MemberState::Up) {
             let kept = self.links.get(&member.node).filter(|kept| kept.link.peer() == member);
-            let fresh = || Watched { is_linked: false, since: now, heard: None, is_broken: false };
+            let fresh = || Watched { is_linked: false, since: now, heard: None, beat: None, is_broken: false };
             let mut watched = before.remove(&member.origin()).unwrap_or_else(fresh);
             watched.look(kept.map(|kept| kept.link.last_heard()), now, &self.config);
             self.reach.watched.insert(member.origin(), watched);
@@ -207,7 +228,7 @@ mod tests {
     fn a_link_is_broken_after_a_while_and_mended_after_another() {
         let second = Duration::from_secs(1);
         let config = ClusterConfig::new(NodeId::new("a").unwrap(), ([10, 0, 0, 1], 1).into());
-        let mut link = Watched { is_linked: false, since: Duration::ZERO, heard: None, is_broken: false };
+        let mut link = Watched { is_linked: false, since: Duration::ZERO, heard: None, beat: None, is_broken: false };
         let mut broken_at = |linked: &[bool]| -> Vec<bool> {
             let looks = linked.iter().zip(1_u32..);
             let mut look = |(is_linked, at): (&bool, u32)| {
@@ -221,5 +242,16 @@ mod tests {
             broken_at(&[off, off, off, off, off, off, on, on, on, on, off, off, off, off, on]),
             [off, off, off, off, off, on, on, on, on, off, off, off, off, on, on],
         );
+    }
+
+    #[test]
+    fn the_link_with_a_node_whose_heart_has_stopped_is_not_broken() {
+        let config = ClusterConfig::new(NodeId::new("a").unwrap(), ([127, 0, 0, 1], 1).into());
+        for (last_beat, is_broken) in [(1, false), (5, true)] {
+            let (heard, beat) = (Some(Duration::ZERO), Some((1, Duration::from_secs(last_beat))));
+            let mut link = Watched { is_linked: false, since: Duration::ZERO, heard, beat, is_broken: false };
+            link.look(None, Duration::from_secs(6), &config);
+            assert_eq!(link.is_broken, is_broken);
+        }
     }
 }

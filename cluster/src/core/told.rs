@@ -41,6 +41,8 @@ pub(super) struct Told {
 struct Changes {
     minute: u64,
     lines: u32,
+    /// The first warning of a minute is always said: it may be the last line on a node that has died.
+    has_warned: bool,
     withheld: u32,
     /// When its last links broke.
     breaks: VecDeque<Duration>,
@@ -56,10 +58,11 @@ impl Told {
         let changes = self.of.entry(of.node.clone()).or_default();
         let minute = now.as_secs() / 60;
         if changes.minute != minute {
-            (changes.minute, changes.lines) = (minute, 0);
+            (changes.minute, changes.lines, changes.has_warned) = (minute, 0, false);
         }
         changes.lines += 1;
-        if changes.lines > LINES_A_MINUTE {
+        let is_first_warning = level == Level::Warning && !std::mem::replace(&mut changes.has_warned, true);
+        if changes.lines > LINES_A_MINUTE && !is_first_warning {
             changes.withheld += 1;
             return;
         }
@@ -180,6 +183,8 @@ mod tests {
             said += u32::from(told.of[&member.node].withheld <= before);
         }
         assert_eq!(said, 10 * LINES_A_MINUTE);
+        told.change(Duration::from_secs(599), &member, Level::Warning, format_args!("b is silent"));
+        assert_eq!(told.of[&member.node].withheld, 0, "its death is said all the same");
     }
 
     #[test]
