@@ -14,8 +14,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// Reads the keys.
 pub(super) fn read(file: &str) -> Result<Vec<Key>, String> {
-    let text = std::fs::read_to_string(file).map_err(|error| format!("which cannot be read: {error}"))?;
-    let lines = (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty() && !line.starts_with('#'));
+    let bytes = std::fs::read(file).map_err(|error| format!("which cannot be read: {error}"))?;
+    let text = super::encoding::decode(&bytes).ok_or("which is not UTF-8; save it as UTF-8")?;
+    let lines = (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
     let keys =
         lines.map(|(number, line)| line.parse().map_err(|error| format!("of which line {number} is no key: {error}")));
     keys.collect()
@@ -25,6 +26,7 @@ pub(super) fn read(file: &str) -> Result<Vec<Key>, String> {
 #[allow(clippy::disallowed_methods)] // no simulation has a file
 pub(crate) async fn follow(node: NodeId, file: String, keyring: Arc<Keyring>) {
     let mut told = read(&file);
+    warn_if_public(&node, &file);
     loop {
         tokio::time::sleep(PAUSE).await;
         let again = file.clone();
@@ -41,6 +43,15 @@ pub(crate) async fn follow(node: NodeId, file: String, keyring: Arc<Keyring>) {
             ),
             Err(why) => tracing::warn!(%node, file, "this node keeps its keys, because of {file:?}, {why}"),
         }
+        warn_if_public(&node, &file);
         told = now;
+    }
+}
+
+#[cfg_attr(not(unix), allow(unused_variables))]
+fn warn_if_public(node: &NodeId, file: &str) {
+    #[cfg(unix)]
+    if std::fs::metadata(file).is_ok_and(|about| std::os::unix::fs::MetadataExt::mode(&about) & 0o004 != 0) {
+        tracing::warn!(%node, file, "the mode of {file:?} lets all users of this machine read the keys; `chmod o-r` mends that");
     }
 }

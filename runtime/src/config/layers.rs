@@ -13,7 +13,7 @@ use toml::de::{DeTable, DeValue};
 use super::error::{Advice, ConfigError};
 use super::setting::{SETTINGS, Setting, VARIABLE_PREFIX, Value};
 use super::source::Source;
-use super::{Config, encoding};
+use super::{Config, encoding, pasted};
 
 /// Variables with our prefix that are not settings: they are the program's own.
 const PROGRAM_VARIABLES: [&str; 3] = ["HEADCOUNT_CONFIG", "HEADCOUNT_LOG", "HEADCOUNT_IMPORT_FROM"];
@@ -64,9 +64,10 @@ impl Layers {
     pub fn text(mut self, path: impl AsRef<Path>, text: &str) -> Result<Self, ConfigError> {
         let path = path.as_ref();
         let at = |offset: usize| Source::File { path: path.to_owned(), line: line_of(text, offset) };
-        let table = DeTable::parse(text).map_err(|error| ConfigError::NotToml {
-            at: at(error.span().map_or(text.len(), |span| span.start)),
-            message: error.message().to_owned(),
+        let table = DeTable::parse(text).map_err(|error| {
+            let offset = error.span().map_or(text.len(), |span| span.start);
+            let pasted = text.lines().nth(line_of(text, offset) - 1).and_then(pasted::trace_in);
+            ConfigError::NotToml { at: at(offset), message: pasted.unwrap_or_else(|| error.message().to_owned()) }
         })?;
         for entry in entries(table.get_ref()) {
             let setting = SETTINGS.iter().find(|setting| setting.key == entry.key);

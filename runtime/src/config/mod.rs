@@ -11,6 +11,7 @@ mod encoding;
 mod error;
 pub(crate) mod keys;
 mod layers;
+mod pasted;
 mod redis;
 mod setting;
 mod source;

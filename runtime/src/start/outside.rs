@@ -29,6 +29,9 @@ impl Outside {
         if self.is_exposed {
             self.warn_of_strangers(&node.me());
         }
+        if self.keyring.is_none() && self.config.key_mode != KeyMode::default() {
+            warn!(node = %node.me().node, "`key_mode` has no effect without keys, and nothing is sealed; set `keys` or `keys_file`");
+        }
         if let (Some(file), Some(keyring)) = (&self.config.keys_file, self.keyring) {
             tokio::task::spawn_local(keys::follow(node.me().node, file.clone(), keyring));
         }

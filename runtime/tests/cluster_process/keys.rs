@@ -85,3 +85,19 @@ fn a_running_cluster_gets_its_first_key_by_three_rolling_restarts_and_keeps_its_
     let mut bare = Plan::new("bare").seeds(&plans).spawn();
     assert_eq!(bare.exit().code(), Some(1));
 }
+
+#[test]
+fn files_of_keys_are_read_as_windows_saves_them_and_public_ones_are_warned_of() {
+    let directory = tempfile::tempdir().unwrap();
+    let (file, text) = (directory.path().join("keys"), format!("\u{feff}# ours\r\n{}\r\n", keygen().trim()));
+    let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for (bytes, mode) in [(text.into_bytes(), 0o640), (utf16, 0o644)] {
+        fs::write(&file, bytes).unwrap();
+        fs::set_permissions(&file, std::os::unix::fs::PermissionsExt::from_mode(mode)).unwrap();
+        let mut node = with(Plan::new("a"), &format!("keys_file = '{}'", file.display()), &directory).start();
+        node.send("QUIT\n");
+        assert!(node.exit().success());
+        assert_eq!(node.log().contains("lets all users of this machine read"), mode == 0o644);
+    }
+    with(Plan::new("a"), "key_mode = 'send'", &directory).start().logs("`key_mode` has no effect without keys");
+}

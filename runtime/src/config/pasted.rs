@@ -1,0 +1,47 @@
+//! What comes along when settings are copied from a web page, a chat or a word processor.
+//!
+//! TOML's own words for these mistakes speak of keys and values, in a line that looks right.
+
+/// What is wrong with a line that TOML refuses, when it shows a trace of that.
+pub(super) fn trace_in(line: &str) -> Option<String> {
+    if ["```", "~~~"].iter().any(|fence| line.trim_start().starts_with(fence)) {
+        return Some("this is the code fence of a pasted block; remove it, and its partner if there is one".to_owned());
+    }
+    let mut is_quoted = false;
+    for (column, character) in (1..).zip(line.chars()) {
+        is_quoted ^= character == '"';
+        let (what, advice) = match character {
+            _ if is_quoted => continue,
+            '#' => break,
+            '\u{a0}' | '\u{2007}' | '\u{202f}' => ("a non-breaking space", "type a plain space there"),
+            '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' => ("an invisible character", "remove it"),
+            '\u{2018}'..='\u{201e}' => ("a typographic quotation mark", "type a plain \" there"),
+            _ if character.is_whitespace() && !character.is_ascii() => ("an unusual space", "type a plain space there"),
+            _ => continue,
+        };
+        return Some(format!("column {column} has {what} (U+{:04X}); {advice}", u32::from(character)));
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::Layers;
+
+    #[test]
+    fn what_was_pasted_along_is_named() {
+        for (text, expected) in [
+            ("```toml\nname = \"a\"\n```\n", "line 1: this is the code fence"),
+            ("name = \"a\"\n```", "line 2: this is the code fence"),
+            ("\nname\u{a0}= \"a\"", "line 2: column 5 has a non-breaking space (U+00A0)"),
+            ("name =\u{a0}\"a\"", "line 1: column 7 has a non-breaking space"),
+            ("seeds = [\n\u{a0} \"a:1\",\n]", "line 2: column 1 has a non-breaking space"),
+            ("name = \u{201c}a\u{201d}", "line 1: column 8 has a typographic quotation mark"),
+            ("\u{200b}name = \"a\"", "line 1: column 1 has an invisible character"),
+        ] {
+            let error = Layers::new().text("h.toml", text).unwrap_err().to_string();
+            assert!(error.contains(expected), "{text:?}: {error}");
+        }
+        assert_eq!(super::trace_in("name \"a\u{a0}\" # b\u{a0}c"), None, "texts and comments may have anything");
+    }
+}
