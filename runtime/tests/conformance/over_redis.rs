@@ -1,4 +1,4 @@
-//! Three nodes over one real Redis.
+//! Three nodes over one real Redis, with no more rights than the manual names.
 
 use headcount::{Limits, RedisPresence};
 
@@ -34,10 +34,10 @@ impl Backend for OverRedis {
     };
 
     async fn start(limits: Limits) -> Self {
-        let server = Server::start().await;
+        let (server, options) = Server::with_least_rights().await;
         let mut nodes = Vec::new();
         for name in NAMES {
-            let node = server.options().name(name).limits(limits.clone()).connect().await;
+            let node = options.clone().name(name).limits(limits.clone()).connect().await;
             nodes.push(node.expect("it connects"));
         }
         Self { nodes, _server: server }

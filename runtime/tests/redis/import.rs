@@ -15,7 +15,7 @@ fn import(server: &Server) -> Import {
     Import::from(server.options()).limits(limits)
 }
 
-async fn run(import: &Import, into: &impl Presence) -> ImportReport {
+pub(crate) async fn run(import: &Import, into: &impl Presence) -> ImportReport {
     import.run(into, |_| {}).await.unwrap()
 }
 

@@ -14,6 +14,7 @@ mod pops;
 mod ports;
 mod proxy;
 mod requests;
+mod rights;
 mod server;
 mod sweeping;
 mod tls;

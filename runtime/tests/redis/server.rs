@@ -71,6 +71,15 @@ impl Server {
         RedisPresence::builder().host("127.0.0.1", self.port).lease(LEASE)
     }
 
+    /// Starts one with the user that the manual describes, and gives options for that user.
+    pub(crate) async fn with_least_rights() -> (Self, RedisBuilder) {
+        let (_, command) = include_str!("../../../docs/redis.md").split_once("redis-cli ACL SETUSER").unwrap();
+        let command = format!("--user {}", command.split("```").next().unwrap().replace(['\'', '\\'], ""));
+        let server = Self::start_with(&command.split_whitespace().collect::<Vec<_>>()).await;
+        let options = server.options().user("headcount").password("PASSWORD");
+        (server, options)
+    }
+
     pub(crate) async fn presence(&self, name: &str) -> RedisPresence {
         self.options().name(name).connect().await.unwrap()
     }

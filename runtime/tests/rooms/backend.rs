@@ -62,11 +62,11 @@ mod over_redis {
         const ENDS_AT_ONCE: bool = false;
 
         async fn start(limits: Limits) -> Self {
-            let server = Server::start().await;
+            let (server, options) = Server::with_least_rights().await;
             let mut nodes = Vec::new();
             for index in 0..3 {
                 // A machine that is busy with other tests is no reason to fail.
-                let options = server.options().limits(limits.clone()).command_timeout(LONG);
+                let options = options.clone().limits(limits.clone()).command_timeout(LONG);
                 nodes.push(Node::builder(format!("n{index}")).redis(options).start().await.unwrap());
             }
             Self { nodes, server }

@@ -1,0 +1,40 @@
+//! The rights that the manual names. The tests of conformance and of rooms run with them too.
+
+use std::collections::HashMap;
+
+use headcount::{Import, LocalPresence, Node, Presence};
+
+use redis::Value;
+
+use crate::server::{Server, until};
+
+#[tokio::test]
+async fn nodes_within_their_prefix_regain_sweep_and_import_without_one_refusal() {
+    let (server, options) = Server::with_least_rights().await;
+    let options = options.key_prefix("game:").database(1);
+    server.other(&["ACL", "SETUSER", "headcount", "resetkeys", "resetchannels", "~game:*", "&game:*"]).await;
+    let start = async |name| Node::builder(name).redis(options.clone()).start().await.unwrap();
+    let (a, b) = (start("a").await, start("b").await);
+    let socket = b.rooms("/").await.unwrap().connect("bob", "").await.unwrap();
+    socket.join("red").await.unwrap();
+    let (presence, owned) = (a.presence(), b.presence().owned());
+    owned.sadd("online", "bob").await.unwrap();
+    owned.setex("seat", "bob", 600).await.unwrap();
+    owned.hincrby("load", "b", 1).await.unwrap();
+    server.other(&["FLUSHALL"]).await;
+    until("b writes its rows again", || async { presence.scard("online").await == Ok(1) }).await;
+    b.kill();
+    until("a sweeps them", || async { presence.scard("online").await == Ok(0) }).await;
+    let log: Vec<HashMap<String, Value>> = redis::from_redis_value(server.other(&["ACL", "LOG"]).await).unwrap();
+    // The client library tells Redis 7.2 its version, and does not mind a refusal.
+    assert!(log.iter().all(|refusal| format!("{:?}", refusal["object"]).contains("client")), "{log:?}");
+
+    presence.set("shared", "stays").await.unwrap();
+    server.other(&["ACL", "SETUSER", "headcount", "+scan", "+dbsize", "+strlen"]).await;
+    if server.other(&["COMMAND", "INFO", "httl"]).await != Value::Array(vec![Value::Nil]) {
+        server.other(&["ACL", "SETUSER", "headcount", "+httl"]).await;
+    }
+    let target = LocalPresence::new();
+    crate::import::run(&Import::from(options), &target).await;
+    assert_eq!(target.get("shared").await, Ok(Some("stays".into())));
+}
