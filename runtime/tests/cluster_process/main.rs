@@ -13,6 +13,8 @@
 //! - `demo`: the other task of the program
 //! - `emit`: a packet to sockets
 //! - `keys`: clusters that take only those who have a key
+//! - `log`: what is said of dead nodes
+//! - `restarts`: a fleet is restarted in turn under load
 //! - `http`: probes and metrics
 //! - `deploy`: the files for systemd and Kubernetes
 //! - `import`: copying a Redis into a cluster
@@ -41,6 +43,7 @@ mod http;
 mod import;
 mod joining;
 mod keys;
+mod log;
 #[path = "../../../cluster/tests/ports/mod.rs"]
 mod ports;
 mod process;
@@ -48,6 +51,7 @@ mod ranges;
 #[cfg(feature = "redis")]
 mod redis;
 // Of what the other tests need of a Redis, these use a part.
+mod restarts;
 #[cfg(feature = "redis")]
 #[allow(dead_code)]
 #[path = "../redis/server.rs"]

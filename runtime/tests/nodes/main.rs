@@ -5,6 +5,7 @@
 mod acknowledgement;
 mod homes;
 mod keys;
+mod large_join;
 mod large_messages;
 mod late_joiner;
 mod members;

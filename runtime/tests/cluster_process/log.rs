@@ -1,0 +1,49 @@
+//! What the log says of nodes that are killed or stand still: that they are silent, and nothing of the network.
+
+use rustix::process::Signal;
+
+use crate::process::{Node, Plan};
+
+const OF_THE_NETWORK: [&str; 4] = ["no gossip", "links with live nodes are broken", "no link can be made", "MTU"];
+
+fn lose(count: usize, killed: usize) {
+    let plans: Vec<Plan> = (0..count).map(|index| Plan::new(&format!("n{index}"))).collect();
+    let mut nodes: Vec<Node> = plans.iter().map(|plan| plan.clone().seeds(&plans[..2]).spawn()).collect();
+    let all_linked = |node: &mut Node, others: usize| {
+        let linked = |lines: &[String]| lines.iter().filter(|line| line.contains(" linked ")).count() == others;
+        node.eventually("MEMBERS", "all are linked", linked);
+    };
+    for node in &mut nodes {
+        node.ready();
+        all_linked(node, count - 1);
+    }
+    let before: Vec<usize> = nodes.iter().map(|node| node.log().len()).collect();
+    nodes.truncate(count - killed);
+    let (frozen, others) = nodes.split_last().unwrap();
+    frozen.stop();
+    for node in others {
+        node.logs(&format!("the link with {} ended: the peer sent nothing", frozen.plan.name));
+        for lost in &plans[others.len()..] {
+            let silent = format!("{} is silent", lost.name);
+            node.logs(&silent);
+            assert!(node.log_lines(&silent)[0].contains("Start it again"));
+        }
+    }
+    frozen.signal(Signal::CONT);
+    for (node, before) in nodes.iter_mut().zip(before) {
+        all_linked(node, count - killed - 1);
+        let log = node.log().split_off(before);
+        assert_eq!(log.lines().find(|line| OF_THE_NETWORK.iter().any(|words| line.contains(words))), None);
+    }
+}
+
+#[test]
+fn a_killed_node_and_a_frozen_one_are_no_trouble_of_the_network() {
+    lose(4, 1);
+}
+
+#[test]
+#[ignore = "fifty processes; ./test --long runs it"]
+fn after_ten_kills_among_fifty_each_log_names_each_dead_node() {
+    lose(50, 10);
+}

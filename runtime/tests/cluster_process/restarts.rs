@@ -1,0 +1,81 @@
+//! A fleet of five processes is restarted in turn, while consoles, an emitter and an embedded node use it.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use futures::future::join_all;
+use headcount::{Emitter, HomeRequires, Presence, RemoteConsole, SocketEvent};
+use rustix::process::Signal;
+
+use crate::process::{Node, plans};
+
+/// Between two calls of one player.
+const PAUSE: Duration = Duration::from_millis(2);
+
+async fn restart_in_turn(requires: HomeRequires, restarts: usize) {
+    let flags = ["--fleet-size", "5", "--home-requires", &requires.to_string()];
+    let mut nodes: [Node; 5] = plans(["a", "b", "c", "d", "e"]).map(|plan| plan.flags(&flags).spawn());
+    for node in &mut nodes {
+        node.ready();
+    }
+    let addresses = nodes.each_ref().map(|node| node.address().to_owned());
+    let game = headcount::Node::builder("game").cluster("test").listen("127.0.0.1:0").seeds(&addresses);
+    let game = game.home_requires(requires).start().await.unwrap();
+    game.ready().await.unwrap();
+    let mut socket = game.rooms("/").await.unwrap().connect("alice", "").await.unwrap();
+    let emitter = Emitter::connect_to("test", &addresses[..]).await.unwrap();
+
+    let is_over = Cell::new(false);
+    let turns = || (1..).take_while(|_| !is_over.get());
+    let asking = join_all((0..5).map(async |first| {
+        let order = [&addresses[first..], &addresses[..first]].concat();
+        let console = RemoteConsole::connect("test", None, order).await.unwrap();
+        for turn in turns() {
+            assert_eq!(console.ask(format!("HOMED INCR n{first}")).await, Ok(format!("(integer) {turn}\n")));
+            tokio::time::sleep(PAUSE).await;
+        }
+    }));
+    let popping = join_all(["x", "y", "z"].map(async |list| {
+        let presence = game.presence();
+        for turn in turns() {
+            let (popped, _) = tokio::join!(presence.blpop([list], Duration::ZERO), presence.rpush(list, turn));
+            assert_eq!(popped.unwrap().unwrap().1, turn.to_string());
+            tokio::time::sleep(PAUSE).await;
+        }
+    }));
+    let emitting = async {
+        while emitter.to("alice").fetch_sockets().await.unwrap().is_empty() {}
+        for turn in turns() {
+            assert_eq!(emitter.to("alice").broadcast(turn.to_string()).await, Ok(1));
+            let heard = socket.recv().await;
+            assert!(matches!(&heard, Some(SocketEvent::Packet(it)) if it.payload == turn.to_string()), "{heard:?}");
+            tokio::time::sleep(PAUSE).await;
+        }
+    };
+    let restarting = async {
+        let restarted = tokio::task::spawn_blocking(move || {
+            for turn in 0..restarts {
+                let node = &mut nodes[turn % 5];
+                node.signal(Signal::TERM);
+                assert!(node.exit().success());
+                *node = node.plan.start();
+            }
+            nodes
+        });
+        restarted.await.inspect(|_| is_over.set(true)).unwrap()
+    };
+    tokio::join!(asking, popping, emitting, restarting);
+}
+
+#[tokio::test]
+async fn no_call_fails_while_each_node_is_restarted() {
+    restart_in_turn(HomeRequires::Any, 5).await;
+    restart_in_turn(HomeRequires::Majority, 5).await;
+}
+
+#[tokio::test]
+#[ignore = "takes minutes; ./test --long runs it"]
+async fn no_call_fails_while_the_fleet_is_restarted_a_hundred_times() {
+    restart_in_turn(HomeRequires::Any, 250).await;
+    restart_in_turn(HomeRequires::Majority, 250).await;
+}

@@ -1,0 +1,26 @@
+//! A node that takes in a snapshot shares its thread with gossip, links and probes.
+
+use std::collections::BTreeSet;
+
+use headcount::{Node, Presence};
+use headcount_cluster::World;
+
+#[tokio::test]
+async fn other_tasks_run_between_the_slices_of_a_snapshot() {
+    const ROWS: usize = 50_000;
+    let old = Node::builder("old").listen("127.0.0.1:0").start().await.unwrap();
+    for row in 0..ROWS {
+        old.presence().sadd("players", row.to_string()).await.unwrap();
+    }
+    let joiner = Node::builder("joiner").listen("127.0.0.1:0").seeds([old.me().addr.to_string()]);
+    let mut seen = BTreeSet::new();
+    let looking = async {
+        let joiner = joiner.start_on(World::real()).await.unwrap();
+        while seen.last() != Some(&ROWS) {
+            seen.insert(joiner.stats().presence.rows);
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::task::LocalSet::new().run_until(looking).await;
+    assert!(seen.len() > 20, "{seen:?}");
+}
