@@ -123,7 +123,7 @@ pub enum ClusterEvent {
         /// How many seeds accepted this node.
         answered: usize,
     },
-    /// A seed of this cluster refuses this node for its key, a setting or its version. Told only with a `fleet_size`.
+    /// This node and another differ in keys, a setting or the version. Told only while fewer than `fleet_size` are Up.
     Refused,
     /// `join_timeout` has passed and no seed is reached, those that were have gone, or there is none but this node
     /// itself. Unless it has met others, it goes on alone; it keeps trying. Told once.

@@ -27,7 +27,7 @@ use chitchat::{
 };
 use futures::FutureExt;
 use tokio::sync::{mpsc, watch};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tracing::{debug, error};
 
 use crate::config::ClusterConfig;
@@ -303,6 +303,7 @@ impl Transport for SeamTransport {
             incoming: vec![0; MAX_DATAGRAM_BYTES + 1],
             from_links: from_links.context("gossip has one socket")?,
             detour: Detour::default(),
+            opened: Instant::now(),
             answers_link: false,
         }))
     }
@@ -314,6 +315,7 @@ struct SeamSocket {
     incoming: Vec<u8>,
     from_links: mpsc::Receiver<Detoured>,
     detour: Detour,
+    opened: Instant,
     /// Whether the message that came last came over a link. chitchat answers each before it takes the next.
     answers_link: bool,
 }
@@ -331,7 +333,7 @@ impl SeamSocket {
                    biased;
                    Some(Detoured { node_at, message, .. }) = self.from_links.recv() => {
                        self.answers_link = true;
-        self.detour.heard_by_link(node_at);
+        self.detour.heard_by_link(node_at, self.opened.elapsed());
                        Ok((node_at, self.seam.read(&message)))
                    }
                    received = self.seam.datagrams.recv_from(&mut self.incoming) => {

@@ -74,6 +74,9 @@ spec:
             - { name: gossip, containerPort: 7946, protocol: UDP }
             - { name: links, containerPort: 7946, protocol: TCP }
             - { name: http, containerPort: 7948, protocol: TCP }
+          # Each pod holds all data: ask for more than `headcount_memory_bytes` shows.
+          resources:
+            requests: { cpu: 250m, memory: 512Mi }
           readinessProbe:
             httpGet: { path: /ready, port: http }
             periodSeconds: 2

@@ -57,9 +57,14 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
              five seconds",
             names(waits_for)
         ),
+        StateEvent::WaitsForFleet(shortfall) if shortfall.is_refused => warn!(
+            %node,
+            "this node is not ready, and {shortfall}. Give this node the keys and settings of the nodes that are ready. \
+             Do not restart those: they have the data"
+        ),
         StateEvent::WaitsForFleet(shortfall) => warn!(
             %node,
-            "this node is not ready, and {shortfall}. Start the others, or correct seeds, ports and keys. If the others \
+            "this node is not ready, and {shortfall}. Start the nodes that do not run, or correct this node's seeds and ports. If the others \
              are lost for good, `headcount ask ADDRESS PROCEED` lets this node go on without their data"
         ),
         StateEvent::Unlinked { peers } => warn!(

@@ -6,10 +6,14 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 /// Questions that only the link has answered, after which it is no loss of single datagrams. A process that stands
 /// still answers by neither way, and that says nothing of UDP.
 const NO_LOSS: u32 = 10;
+
+/// The time between two answers that both count. A process that wakes up reads and answers many at once.
+const APART: Duration = Duration::from_millis(150);
 
 /// Addresses that are remembered at most. Beyond it the memory starts afresh.
 const MAX_ADDRESSES: usize = 2_048;
@@ -24,8 +28,8 @@ pub struct Detour {
 #[derive(Debug, Default)]
 struct ByLink {
     answers: u32,
-    /// Whether any came since the last question. A process that wakes up answers many at once.
-    has_answered: bool,
+    /// From when the next one counts.
+    next: Duration,
 }
 
 /// What to do with a question besides sending it as a datagram.
@@ -45,17 +49,18 @@ impl Detour {
         if self.unanswered.len() >= MAX_ADDRESSES {
             self.unanswered.clear();
         }
-        let Some(link) = self.unanswered.get_mut(&to) else {
+        let Some(link) = self.unanswered.get(&to) else {
             self.unanswered.insert(to, ByLink::default());
             return Ask::ByDatagram;
         };
-        link.answers = link.answers.saturating_add(std::mem::take(&mut link.has_answered).into());
         if link.answers < NO_LOSS { Ask::ByLinkToo } else { Ask::ByLinkForLong }
     }
 
     /// Gossip came over the link with the node at an address.
-    pub fn heard_by_link(&mut self, from: SocketAddr) {
-        self.unanswered.entry(from).and_modify(|link| link.has_answered = true);
+    pub fn heard_by_link(&mut self, from: SocketAddr, now: Duration) {
+        if let Some(link) = self.unanswered.get_mut(&from).filter(|link| now >= link.next) {
+            *link = ByLink { answers: link.answers.saturating_add(1), next: now + APART };
+        }
     }
 
     /// A datagram came from an address.
@@ -78,10 +83,9 @@ mod tests {
         detour.heard(addr);
         assert_eq!(detour.ask(addr), Ask::ByDatagram);
         assert_eq!((0..20).map(|_| detour.ask(addr)).last(), Some(Ask::ByLinkToo), "the process may stand still");
-        let answered = (0..20).map(|_| {
-            detour.heard_by_link(addr);
-            detour.ask(addr)
-        });
-        assert_eq!(answered.collect::<Vec<_>>().pop(), Some(Ask::ByLinkForLong));
+        for (apart, expected) in [(Duration::from_millis(1), Ask::ByLinkToo), (APART, Ask::ByLinkForLong)] {
+            (0..20).for_each(|answer| detour.heard_by_link(addr, apart * answer));
+            assert_eq!(detour.ask(addr), expected);
+        }
     }
 }

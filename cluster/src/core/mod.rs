@@ -282,6 +282,7 @@ impl Core {
         self.follow_membership();
         self.sync_dialers();
         self.look_at_links();
+        self.notice_strangers();
         self.follow_clocks(wall);
         let returned: Vec<Member> = self.membership.returned().cloned().collect();
         for member in returned {

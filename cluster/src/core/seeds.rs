@@ -40,6 +40,8 @@ pub(super) struct Seeds {
     backoff: Backoff,
     /// Whether any has accepted this node: then it was not alone because none was reached.
     was_reached: bool,
+    /// Calls and datagrams of nodes with other keys or settings, as last counted.
+    strangers: u64,
     /// Whether the layer above is still to be told that this node is alone.
     may_be_alone: bool,
 }
@@ -88,6 +90,7 @@ impl Seeds {
             open: 0,
             backoff: Backoff::new(PROBE_MIN, START_PROBE_MAX),
             was_reached: false,
+            strangers: 0,
             may_be_alone: false,
         }
     }
@@ -163,6 +166,16 @@ impl Core {
     /// Whether fewer nodes are Up than belong together. A seed's name may stand for more of them by now.
     fn lacks_nodes(&self) -> bool {
         1 + self.members().filter(|(_, state)| *state == MemberState::Up).count() < self.config.fleet_size
+    }
+
+    /// An older fleet looks for its seeds. Where this node is one, that is how it learns of that fleet.
+    pub(super) fn notice_strangers(&mut self) {
+        let unsealed = self.config.keyring.as_ref().map_or(0, |keyring| keyring.refused_datagrams());
+        let refused = &self.stats.refused;
+        let strangers = unsealed + refused.no_key + refused.other_setting + refused.incompatible_version;
+        if std::mem::replace(&mut self.seeds.strangers, strangers) < strangers && self.lacks_nodes() {
+            self.tell(ClusterEvent::Refused);
+        }
     }
 
     /// The addresses of a seed's name are known, or cannot be, for the reason given.

@@ -190,7 +190,9 @@ async fn greet_client(hub: &Hub, stream: &mut Box<dyn Stream>, from: SocketAddr,
         }
         Err(refusal) => {
             hub.count(|stats| stats.refused_clients += 1);
-            if hub.is_news(format!("refused a client at {}: {refusal:?}", from.ip())) {
+            // A console comes again as an operator, and is answered.
+            let comes_again = refusal == client::ClientRefusal::Unready && hub.admission.only_operators.get();
+            if !comes_again && hub.is_news(format!("refused a client at {}: {refusal:?}", from.ip())) {
                 info!(node = %hub.config.node, addr = %from, "refused a client at {}, and told it: \"{refusal}\"", from.ip());
             }
             (Reception::Refused(refusal), Met::Refused)

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use headcount_cluster::{Key, Keyring, NodeId};
+use headcount_cluster::{Key, KeyError, Keyring, NodeId};
 
 /// How often the file is looked at.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -15,10 +15,12 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Reads the keys.
 pub(super) fn read(file: &str) -> Result<Vec<Key>, String> {
     let bytes = std::fs::read(file).map_err(|error| format!("which cannot be read: {error}"))?;
-    let text = super::encoding::decode(&bytes).ok_or("which is not UTF-8; save it as UTF-8")?;
+    let text = super::encoding::decode(&bytes).ok_or("which is neither UTF-8 nor UTF-16 with a byte-order mark")?;
     let lines = (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
-    let keys =
-        lines.map(|(number, line)| line.parse().map_err(|error| format!("of which line {number} is no key: {error}")));
+    let keys = lines.map(|(number, line)| {
+        let why = |error: KeyError| super::pasted::trace_in(line).unwrap_or_else(|| error.to_string());
+        line.parse().map_err(|error| format!("of which line {number} is no key ({})", why(error)))
+    });
     keys.collect()
 }
 

@@ -184,6 +184,9 @@ impl Config {
         if !self.keys.is_empty() {
             return Err(ConfigError::bad_value("keys_file", "set, while `keys` is set too", "only one of the two"));
         }
+        if file.parse::<Key>().is_ok() {
+            return Err(ConfigError::bad_value("keys_file", "a key, which is not shown", "a path; `keys` takes keys"));
+        }
         let unusable =
             |why| ConfigError::bad_value("keys_file", format!("{file:?}, {why}"), "a file with a key on each line");
         keys::read(file).map_err(unusable)
@@ -550,6 +553,13 @@ mod tests {
             let bound = [config.cluster_config().unwrap().listen, config.http_addrs().unwrap()[0]];
             assert_eq!(bound.map(|addr| addr.ip().to_string()), [all, all]);
         }
+    }
+
+    #[test]
+    fn a_key_in_the_place_of_its_file_is_not_shown() {
+        let key = Key::generate().to_base64();
+        let error = Config { keys_file: Some(key.clone()), ..Config::default() }.keys_in_use().unwrap_err();
+        assert!(!error.to_string().contains(&key), "{error}");
     }
 
     #[test]

@@ -139,11 +139,13 @@ fn is_this_machine(host: &HeaderValue) -> bool {
 }
 
 fn is_token(token: &str, given: Option<&HeaderValue>) -> bool {
+    // A secret from a file ends with a line break, which no header can have.
+    let token = token.trim_end();
     let given = given.and_then(|given| given.as_bytes().split_at_checked(BEARER.len()));
     let given = given.filter(|(scheme, _)| scheme.eq_ignore_ascii_case(BEARER)).map_or(&[][..], |(_, token)| token);
     // All bytes are compared, so that the time tells nothing of the first that differs.
     let differences = given.iter().zip(token.as_bytes()).fold(0, |all, (a, b)| all | (a ^ b));
-    given.len() == token.len() && differences == 0
+    !token.is_empty() && given.len() == token.len() && differences == 0
 }
 
 const BEARER: &[u8] = b"Bearer ";

@@ -85,12 +85,17 @@ impl Runner {
         }
         let (withdrawn, last) = (shared.on_topics(State::end_all_receiving), exchange.last_request());
         let is_withdrawn = || shared.read(|state, _| state.interest_noted() >= withdrawn);
-        wait(finished_by, || is_withdrawn() && exchange.has_finished(last)).await;
+        // A handler that hangs must leave the calls some time.
+        wait(finished_by - FINISH_DEADLINE / 4, || is_withdrawn() && exchange.has_finished(last)).await;
         wait(finished_by, || shared.write(|state, _| state.finish_calls())).await;
         exchange.close();
         shared.write(|state, _| state.close());
         wait(flushed_by, || shared.read(|state, _| state.is_flushed())).await;
         let parting = self.cluster.leave(LEAVE_DEADLINE / 2).await;
+        let has_data = shared.read(|state, _| state.limits().fleet_size > 1 && state.stats().rows > 0);
+        if has_data && parting.confirmed.is_empty() {
+            tracing::warn!(node = %self.node.me().node, "no other node of the fleet has heard the goodbye; if none runs, the data ends with this node");
+        }
         let unheard_writes = shared.read(|state, _| state.unheard());
         LeaveReport { confirmed: parting.confirmed, unconfirmed: parting.unconfirmed, unheard_writes }
     }

@@ -39,10 +39,20 @@ fn two_of_three_with_another_key_begin_no_second_fleet() {
     first.logs("refused this node");
     let mut second = with(c, &new, &directory).spawn();
     for node in [&first, &second] {
-        node.logs("2 of 3 nodes (fleet_size) have met, and it needs 3, because a seed has refused its key");
+        node.logs("2 of 3 nodes (fleet_size) have met, and it needs 3, because a node with other keys");
     }
     survivor.kill();
     let _third = with(a, &new, &directory).start();
     first.ready();
     second.ready();
+}
+
+#[test]
+fn a_seed_with_another_key_learns_of_the_older_fleet_by_its_calls() {
+    let directory = tempfile::tempdir().unwrap();
+    let [old, new] = [keygen(), keygen()].map(|key| format!("keys = [{:?}]\nfleet_size = 3", key.trim()));
+    let seed = Plan::new("seed");
+    let survivor = with(Plan::new("survivor").seeds([&seed]), &old, &directory).spawn();
+    survivor.logs("listens at");
+    with(seed, &new, &directory).spawn().logs("it needs 3, because a node with other keys or settings lives");
 }

@@ -129,7 +129,7 @@ fn what_is_more_than_a_probe_needs_the_token_where_there_is_one() {
         std::fs::write(&file, settings).unwrap();
         Plan::new("a").flags(&["--config", file.to_str().unwrap()]).spawn()
     };
-    let mut node = start(&format!("http = {door:?}\nhttp_token = \"correct horse battery\"\n"));
+    let mut node = start(&format!("http = {door:?}\nhttp_token = \"correct horse battery\\n\"\n"));
     node.ready();
     assert_eq!(get(&door, "/health", "").0, 200);
     for header in ["", "Authorization: Bearer correct horse batterz\r\n", "Authorization: Bearer \r\n"] {

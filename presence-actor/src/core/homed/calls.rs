@@ -309,21 +309,19 @@ impl State {
         let (me, home) = (self.origin(), self.name_of(from));
         let is_asked = |call: &Call| call.sent == Some(from) && !call.given_up;
         // A withdrawal of before says nothing of what was asked again.
-        if outcome != Err(Refusal::Withdrawn) || !self.homed.calls.open.get(&number).is_some_and(is_asked) {
-            self.homed.calls.awaited.remove(&(number, from));
+        if outcome == Err(Refusal::Withdrawn) && self.homed.calls.open.get(&number).is_some_and(is_asked) {
+            return;
         }
+        self.homed.calls.awaited.remove(&(number, from));
         let Some(call) = self.homed.calls.open.get_mut(&number) else { return };
         // The answer of the home that was asked before does not count any more.
         if call.sent != Some(from) {
             return;
         }
-        let is_turned_away = matches!(outcome, Err(Refusal::NotHome | Refusal::Withdrawn)) && !call.given_up;
+        let is_turned_away = outcome == Err(Refusal::NotHome) && !call.given_up;
         if is_turned_away || !call.carried.is_empty() {
             // Where another home has answered with an operation, this one is to say what it thinks of that.
             call.sent = None;
-            if outcome == Err(Refusal::Withdrawn) {
-                return self.route(number);
-            }
             // To ask again is of use only once one of the two has another view.
             self.homed.calls.turned_away_by.insert(from);
             return;

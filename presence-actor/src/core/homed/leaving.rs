@@ -55,7 +55,13 @@ impl State {
     }
 
     pub(super) fn may_step_down(&self) -> bool {
-        self.homed.stage == Stage::Closed && self.unconfirmed() == 0 && !self.is_confirming()
+        self.homed.stage == Stage::Closed && self.have_next_homes_all() && !self.is_confirming()
+    }
+
+    /// A joiner may load for long, and learns from the other homes before it serves.
+    fn have_next_homes_all(&self) -> bool {
+        let applied = self.peers_in_reach().filter(|peer| peer.ready).map(|peer| peer.applied).min();
+        applied.map_or_else(|| self.unconfirmed() == 0, |applied| applied >= self.written())
     }
 
     pub(super) fn step_down(&mut self) {

@@ -77,6 +77,7 @@ impl State {
     ) -> Result<(u64, oneshot::Receiver<Result<Popped>>)> {
         self.limits.check_values(if end == End::Left { "blpop" } else { "brpop" }, keys)?;
         keys.iter().try_for_each(|key| self.check_key(key))?;
+        self.check_staying()?;
         self.check_majority()?;
         self.limits.check_blocked_pops(self.homed.waits.waits.len())?;
         let (hears, outcome) = oneshot::channel();

@@ -1,22 +1,25 @@
 //! How many nodes a node must have met before it is ready, where the operator has said how many belong together.
 //!
 //! More than half: so at most one group of a fleet is ready, and a rolling update stops at the first node that cannot
-//! reach the others. A seed that refuses this node's key or settings shows that an older fleet lives. Then more than
+//! reach the others. A refusal for keys or settings, got or given, shows that an older fleet lives. Then more than
 //! half is no reason to begin a second one, and the node waits for all, or for a peer that is ready.
 
 use std::fmt;
+use std::time::Duration;
 
 use crate::core::State;
+use crate::life::Age;
+
+/// For how long a refusal shows that the other node lives. Nodes call each other several times within it.
+const REFUSAL_COUNTS: Duration = Duration::from_secs(30);
 
 /// What decides how many nodes are needed.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Fleet {
-    #[default]
-    Expected,
-    /// A seed has refused this node.
-    Refusing,
-    /// An operator has told this node to go on.
-    Waived,
+#[derive(Debug, Default)]
+pub(super) struct Fleet {
+    /// When a node with other keys or settings was last heard of.
+    refused_at: Option<Age>,
+    /// Whether an operator has told this node to go on.
+    pub(super) is_waived: bool,
 }
 
 /// Why a node waits for its fleet.
@@ -25,13 +28,13 @@ pub struct Shortfall {
     met: usize,
     needed: usize,
     size: usize,
-    is_refused: bool,
+    pub(crate) is_refused: bool,
 }
 
 impl fmt::Display for Shortfall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { met, needed, size, is_refused } = self;
-        let reason = if *is_refused { ", because a seed has refused its key or settings" } else { "" };
+        let reason = if *is_refused { ", because a node with other keys or settings lives" } else { "" };
         write!(f, "waits for its fleet: {met} of {size} nodes (fleet_size) have met, and it needs {needed}{reason}")
     }
 }
@@ -40,26 +43,28 @@ impl State {
     /// What this node lacks of its fleet; `None` when it does not wait for that.
     pub fn shortfall(&self) -> Option<Shortfall> {
         let size = self.limits.fleet_size;
-        if size == 0 || self.readiness.is_ready() || self.readiness.fleet == Fleet::Waived {
+        if size == 0 || self.readiness.is_ready() || self.readiness.fleet.is_waived {
             return None;
         }
         let peers = || self.peers.values().filter(|peer| peer.up && peer.is_greeted());
-        let is_refused = self.readiness.fleet == Fleet::Refusing && !peers().any(|peer| peer.ready);
+        let is_recent = |at| self.life.age().since(at) < REFUSAL_COUNTS;
+        let is_refused = self.readiness.fleet.refused_at.is_some_and(is_recent) && !peers().any(|peer| peer.ready);
         let (met, needed) = (1 + peers().count(), if is_refused { size } else { size / 2 + 1 });
         (met < needed).then_some(Shortfall { met, needed, size, is_refused })
     }
 
-    /// Lets this node go on as if no size of the fleet were set. Returns whether it had waited.
+    /// Lets this node go on without the rest of its fleet. Returns whether it had waited.
     pub fn proceed(&mut self) -> bool {
         let had_waited = self.shortfall().is_some();
         if had_waited {
-            self.readiness.fleet = Fleet::Waived;
+            self.readiness.fleet.is_waived = true;
+            self.readiness.alone.get_or_insert_default();
             self.update_readiness();
         }
         had_waited
     }
 
     pub(crate) fn handle_refused(&mut self) {
-        self.readiness.fleet = self.readiness.fleet.max(Fleet::Refusing);
+        self.readiness.fleet.refused_at = Some(self.life.age());
     }
 }

@@ -63,7 +63,7 @@ pub(crate) struct Readiness {
     pub(super) fleet: Fleet,
     /// Once each seed was tried.
     seeds_tried: Option<SeedsTried>,
-    alone: Option<Vec<(String, String)>>,
+    pub(super) alone: Option<Vec<(String, String)>>,
     /// Peers that have said that they are ready.
     pub(crate) ready_peers: BTreeSet<Origin>,
     /// The nodes to meet, as the first ready peer named them, and the gossip round in which the wait for them ends.
@@ -161,7 +161,13 @@ impl State {
     }
 
     pub(crate) fn update_readiness(&mut self) {
-        if self.readiness.is_ready() || self.shortfall().is_some() {
+        if self.readiness.is_ready() {
+            return;
+        }
+        if self.shortfall().is_some() {
+            // The node that ends the wait may be a seed that has just started, and that older nodes have yet to find.
+            let found_by = self.life.round() + FOUND_ROUNDS;
+            self.readiness.seeds_tried = self.readiness.seeds_tried.map(|tried| SeedsTried { found_by, ..tried });
             return;
         }
         if let Some(by) = self.judge_readiness()
@@ -208,7 +214,7 @@ impl State {
             && greeted().next().is_none()
         {
             // Without seeds there is nobody to miss.
-            let has_seeds = !tried.is_empty() || self.readiness.has_found_a_seed();
+            let has_seeds = !tried.is_empty() || self.readiness.has_found_a_seed() || self.readiness.fleet.is_waived;
             let is_alone = !self.peers.values().any(|peer| peer.up);
             return is_alone.then(|| if has_seeds { ReadyBy::Alone { tried: tried.clone() } } else { ReadyBy::First });
         }
@@ -221,7 +227,8 @@ impl State {
         // Seeds that answered were told to be Up before that.
         let was_found = self.readiness.seeds_tried.is_some_and(|tried| self.life.round() >= tried.found_by);
         let knows_all = || greeted().all(|peer| peer.vector.iter().all(|(o, seq)| self.origins.applied(*o) >= *seq));
-        let may_begin = everyone_met && was_found && self.has_met_all() || self.readiness.alone.is_some();
+        let has_waited = self.readiness.alone.is_some() && (was_found || self.limits.fleet_size == 0);
+        let may_begin = everyone_met && was_found && self.has_met_all() || has_waited;
         (may_begin && knows_all()).then_some(ReadyBy::First)
     }
 

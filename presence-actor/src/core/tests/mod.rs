@@ -7,6 +7,7 @@ mod conflicts;
 mod convergence;
 mod direct;
 mod far;
+mod fleet;
 mod forgetting;
 mod garbage;
 mod homed;

@@ -56,5 +56,5 @@ export function headline(nodes, fleetSize = 0) {
   const missing = fleetSize - nodes.length;
   if (missing > 0) return { text: [...troubles, `${missing} of ${fleetSize} nodes missing`].join("; "), isWell: false };
   const all = `${nodes.length} ${nodes.length === 1 ? "node" : "nodes"}`;
-  return { text: troubles.length ? `${troubles.join("; ")} (${all})` : `${all}, all up`, isWell: !troubles.length };
+  return { text: troubles.length ? `${troubles.join("; ")} (${all}${nodes.length > 1 ? " in all" : ""})` : `${all}, all up`, isWell: !troubles.length };
 }

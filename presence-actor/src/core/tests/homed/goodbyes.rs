@@ -64,3 +64,24 @@ fn a_goodbye_that_is_only_reported_releases_no_promise() {
     world.rounds(6);
     assert_eq!(call.outcome(), Some(Ok(Answer::Number(2))));
 }
+
+#[test]
+fn a_node_that_leaves_hands_its_keys_over_though_a_joiner_lacks_its_writes() {
+    let mut world = World::new(3);
+    let name = world.key_of(2);
+    world.set(2, &name, "1");
+    world.nodes[2].handle_member_up(&member(3, 1), world.now);
+    world.nodes[2].close();
+    let mut call = world.call(0, count(&name));
+    world.flush();
+    assert_eq!(call.outcome(), Some(Ok(Answer::Number(2))));
+    assert!(!world.nodes[2].is_flushed());
+}
+
+#[test]
+fn a_node_that_finishes_its_calls_begins_no_more() {
+    let mut world = World::new(2);
+    assert!(world.nodes[1].finish_calls());
+    assert_eq!(world.call(1, count("n")).outcome(), Some(Err(Error::Closed)));
+    assert_eq!(world.try_wait(1, &["jobs"]).unwrap_err(), Error::Closed);
+}
