@@ -76,7 +76,7 @@ pub struct ClusterConfig {
     /// Bytes that may wait in a link's stream class, at least 1 KiB. A frame is taken while less than this waits.
     /// Default 4 MiB.
     pub outbox_stream_bytes: usize,
-    /// Bytes that may wait in a link's bulk class, at least 1 KiB. Default 4 MiB.
+    /// Bytes that may wait in a link's bulk class, at least 1 KiB. Default 256 KiB.
     pub outbox_bulk_bytes: usize,
 }
 

@@ -93,5 +93,6 @@ pub const DEFAULT_CONTROL_BYTES: usize = 64 << 10;
 /// Default cap of the stream class of an outbox, in bytes.
 pub const DEFAULT_STREAM_BYTES: usize = 4 << 20;
 
-/// Default cap of the bulk class of an outbox, in bytes.
-pub const DEFAULT_BULK_BYTES: usize = 4 << 20;
+/// Default cap of the bulk class of an outbox, in bytes. A node that serves a snapshot fills it in one turn of its
+/// thread, so it is small.
+pub const DEFAULT_BULK_BYTES: usize = 256 << 10;

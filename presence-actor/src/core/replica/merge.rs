@@ -7,7 +7,7 @@
 //! Operations go on being applied meanwhile, and one that the snapshot's vector covers may add such a row behind the
 //! sweep; when the vector is joined, its removal counts as known and never comes. So such places are swept again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::hash::BuildHasher;
 use std::ops::ControlFlow;
 
@@ -20,7 +20,6 @@ use crate::blob::Blob;
 use crate::dot::{OriginIx, Owner, Tag};
 use crate::element::ElementKey;
 use crate::op::Op;
-use crate::rows::Rows;
 use crate::store::before::Spot;
 use crate::store::entry::Entry;
 use crate::store::expiry::ExpiryRow;
@@ -32,14 +31,17 @@ use crate::store::spent::SpentCount;
 use crate::store::walk::Cursor;
 use crate::wire::{Known, WireContent, WireExpiry, WireTag};
 
+/// Tables for the hashes of a snapshot's rows. A single one would hold readers up while it grows.
+const SEEN_TABLES: usize = 1024;
+
 /// What is done with a snapshot.
 #[derive(Debug)]
 pub(crate) struct Merge {
     covered: Known,
     /// Per origin the highest number in `covered`.
     bounds: BTreeMap<Origin, u64>,
-    /// Hashes of the rows that the snapshot has: in a table that grows without a pause.
-    seen: Rows<()>,
+    /// Hashes of the rows that the snapshot has. They are only looked up, so their order decides nothing.
+    seen: Vec<HashSet<u64, FixedState>>,
     hasher: FixedState,
     /// The key that the parts are of.
     pub(crate) key: Blob,
@@ -233,7 +235,7 @@ impl Merge {
         Self {
             covered,
             bounds,
-            seen: Rows::new(seed),
+            seen: vec![HashSet::default(); SEEN_TABLES],
             hasher: FixedState::with_seed(seed),
             key: Blob::default(),
             swept: Cursor::Start,
@@ -260,7 +262,8 @@ impl Merge {
 
     /// Whether the snapshot had no such row.
     pub(super) fn lacks(&self, key: &[u8], name: &RowName<'_>) -> bool {
-        self.seen.get(&self.hash(key, name).to_ne_bytes()).is_none()
+        let hash = self.hash(key, name);
+        !self.seen[hash as usize % SEEN_TABLES].contains(&hash)
     }
 
     fn hash(&self, key: &[u8], name: &RowName<'_>) -> u64 {
@@ -269,7 +272,7 @@ impl Merge {
 
     fn saw(&mut self, name: &RowName<'_>) {
         let hash = self.hash(&self.key, name);
-        self.seen.insert(&hash.to_ne_bytes(), ());
+        self.seen[hash as usize % SEEN_TABLES].insert(hash);
     }
 }
 
