@@ -42,8 +42,8 @@ impl Drop for Scope {
     }
 }
 
-/// A handle to a node's data and topics. Its methods are those of [`Presence`], [`Watching`](crate::Watching) and
-/// [`Tracking`](crate::Tracking).
+/// A handle to a node's data and topics. Its methods are those of [`Presence`](crate::Presence),
+/// [`Watching`](crate::Watching) and [`Tracking`](crate::Tracking).
 ///
 /// Clones are cheap, and any thread may use them. A node's first handle comes from its `presence()`.
 #[derive(Clone)]

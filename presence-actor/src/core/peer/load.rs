@@ -1,5 +1,5 @@
-//! Loading a snapshot: first this node receives all of it, then merges it in slices ([`merge`](crate::core::replica::merge)), and at
-//! last joins the vectors.
+//! Loading a snapshot: first this node receives all of it, then merges it in slices
+//! ([`merge`](crate::core::replica::merge)), and at last joins the vectors.
 //!
 //! Until the last chunk has come nothing is touched, so a server that dies half-way costs nothing.
 
