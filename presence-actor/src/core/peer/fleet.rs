@@ -1,6 +1,6 @@
 //! How many nodes a node must have met before it is ready, where the operator has said how many belong together.
 //!
-//! More than half: so at most one group of a fleet is ready, and a rolling update stops at the first node that cannot
+//! More than half: so no minority begins a fleet of its own, and a rolling update stops at the first node that cannot
 //! reach the others. A refusal for keys or settings, got or given, shows that an older fleet lives. Then more than
 //! half is no reason to begin a second one, and the node waits for all, or for a peer that is ready.
 
