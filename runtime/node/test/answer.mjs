@@ -1,5 +1,6 @@
 // The other side of `processes.mjs`: says what this process is, and does what it is told.
 export function answer(orders, is) {
+  const orphaned = () => process.exit(1);
   process.on("message", async ({ order, args }) => {
     try {
       process.send({ outcome: (await orders[order](...args)) ?? null });
@@ -7,7 +8,8 @@ export function answer(orders, is) {
       process.send({ error: String(error.stack) });
     }
     // Nothing else keeps it running then.
-    if (order === "end") process.disconnect();
+    if (order === "end") process.off("disconnect", orphaned).disconnect();
   });
+  process.on("disconnect", orphaned);
   process.send({ outcome: is });
 }

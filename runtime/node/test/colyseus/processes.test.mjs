@@ -9,6 +9,8 @@ after(endAll);
 
 // Seconds. Colyseus makes a second room when the first takes longer than half a second, as it may on a busy machine.
 process.env.COLYSEUS_MAX_CONCURRENT_CREATE_ROOM_WAIT_TIME = "30";
+// No client takes its seat here, and a process that ends waits for its reservations.
+process.env.COLYSEUS_SEAT_RESERVATION_TIME = "2";
 
 for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
   const server = (name, seeds) => start("colyseus/server.mjs", { version, name, listen: "127.0.0.1:0", seeds, detectionTime: "1s" });
