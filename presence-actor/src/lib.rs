@@ -16,6 +16,7 @@
 //! - [`pubsub`]: topics, patterns, interest, subscriptions; [`checks`]: what is checked of a command before any data is
 //!   looked at
 //! - `wire`: frames; `parcels`: large messages for a peer; `outbox`: what waits for its turn on a peer's link
+//! - `journal`: what a node keeps on disk
 //! - `store/`: keys and rows, what readers see of them, and what watchers hear
 //! - `origin/`: streams of operations, their logs, and those that wait
 //! - `presences/`: how sessions that are present stand in rows
@@ -41,6 +42,7 @@ mod few;
 pub mod handle;
 mod home_requires;
 pub mod integer;
+mod journal;
 mod life;
 pub mod limits;
 pub mod local;

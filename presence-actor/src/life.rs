@@ -14,7 +14,7 @@ use headcount_cluster::WallMs;
 const LONGEST_ROUND: u32 = 2;
 
 /// A moment, by how long the node had lived then.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Age(Duration);
 
 impl Age {
@@ -53,6 +53,11 @@ impl Life {
     /// As of the last gossip round.
     pub(crate) fn age(&self) -> Age {
         Age(self.age)
+    }
+
+    /// The time of the last gossip round.
+    pub(crate) fn round_at(&self) -> WallMs {
+        self.round_at
     }
 
     /// A gossip round begins.

@@ -93,6 +93,16 @@ pub const LONELY_ROUNDS: u64 = 50;
 /// Forgotten origins that are remembered by their numbers though no peer speaks of them. Every snapshot lists them.
 pub const MAX_FORGOTTEN_ORIGINS: usize = 1024;
 
+/// The same in a fleet with data on disk. A file that is older than so many starts may bring removed rows back.
+pub const MAX_FORGOTTEN_WITH_DISKS: usize = 65_536;
+
+/// Bytes that wait for a disk that has taken nothing for [`DISK_PATIENCE`]. Beyond it they are dropped, and the file is
+/// written anew.
+pub const MAX_UNSAVED_BYTES: usize = 256 * 1024 * 1024;
+
+/// See [`MAX_UNSAVED_BYTES`].
+pub const DISK_PATIENCE: Duration = Duration::from_secs(10);
+
 /// Frames that may wait for a peer that does not read, messages not counted; beyond it the link is closed.
 pub const MAX_QUEUED_FRAMES: usize = 100_000;
 

@@ -139,6 +139,13 @@ pub(crate) struct Seen<'a> {
     pub(crate) counts: Vec<SeenCount<'a>>,
 }
 
+impl Seen<'_> {
+    /// The operations that a node must have applied first. Only a fold lists contributions beyond its dots.
+    pub(crate) fn needs(&self) -> impl Iterator<Item = (Origin, u64)> {
+        self.dots.iter().copied().chain(self.counts.iter().map(|count| (count.origin, count.epoch)))
+    }
+}
+
 /// An observed contribution.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SeenCount<'a> {

@@ -32,6 +32,12 @@ pub struct Stats {
     pub queued_bytes: usize,
     /// Gauge: own operations that the slowest live peer has not yet confirmed.
     pub unconfirmed_ops: u64,
+    /// Gauge: bytes of this node's file in `data_dir`.
+    pub disk_bytes: u64,
+    /// Gauge: whole seconds since this node's file was last up to date.
+    pub disk_behind_seconds: u64,
+    /// Gauge: nodes with a `data_dir` that ended without handing their data over, and have not come back.
+    pub disks_absent: usize,
     /// Counter: operations written here.
     pub local_ops: u64,
     /// Counter: operations of peers applied here.

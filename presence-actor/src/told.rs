@@ -67,6 +67,7 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
             "this node is not ready, and {shortfall}. Start the nodes that do not run, or correct this node's seeds and ports. If the others \
              are lost for good, `headcount ask ADDRESS PROCEED` lets this node go on without their data"
         ),
+        StateEvent::KeepersAbsent(nodes) => keepers_line(node, nodes),
         StateEvent::Unlinked { peers } => warn!(
             %node,
             "joining: this node has no link yet with {}, though gossip (UDP) reports them as up, and is not ready before it has one: open \
@@ -81,6 +82,15 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
         ),
         // The actor hands these to its owner, which tells of them.
         StateEvent::Ready(_) | StateEvent::DeclareGone(..) | StateEvent::ClockAhead { .. } => {}
+    }
+}
+
+fn keepers_line(node: &str, absent: &[NodeId]) {
+    if absent.is_empty() {
+        info!(%node, "no node with a `data_dir` is missing any more");
+    } else {
+        warn!(%node, "this node serves without the files of {}, which may have later writes. Start these nodes; FORGET \
+            writes off one that will not come back", names(absent));
     }
 }
 

@@ -320,7 +320,7 @@ fn believable_position(position: i64) -> Result<(), CodecError> {
     Ok(())
 }
 
-fn believable(seq: u64) -> Result<(), CodecError> {
+pub(crate) fn believable(seq: u64) -> Result<(), CodecError> {
     if seq > MAX_SEQUENCE {
         return Err(CodecError::malformed("a sequence number beyond MAX_SEQUENCE"));
     }

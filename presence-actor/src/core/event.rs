@@ -70,6 +70,8 @@ pub enum StateEvent {
     },
     /// This node has met too few of its fleet to be ready.
     WaitsForFleet(Shortfall),
+    /// These keepers have been absent for some seconds; none, when all are back.
+    KeepersAbsent(Vec<NodeId>),
     /// This node joins, and has no link to some that are Up.
     Unlinked {
         /// Those.

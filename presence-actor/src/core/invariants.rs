@@ -6,7 +6,7 @@
 //! 4. No own contribution is erased whole and still there.
 //! 5. An element's name and its row speak of one origin.
 //! 6. The list that readers of a set are given has exactly the members that they see.
-//! 7. Whatever names an origin by its index names one that is not forgotten.
+//! 7. Whatever names an origin by its index names one that is not forgotten, or is dormant.
 //! 8. The lists of origins that are Gone or have written, and of peers that are ready, have exactly those.
 //! 9. The view that homes go by is that of the peers, unless it is still to be looked at.
 //! 10. What readers are shown of many rows, and when their key dies, is what the rows say.
@@ -106,7 +106,7 @@ impl State {
                 || self.early_erasures.iter().any(|erasure| erasure.author == ix)
                 || self.peers.values().any(|peer| peer.link.repairs.iter().any(|repair| repair.origin == ix))
                 || self.me == ix;
-            assert!(!is_named || self.origins.find(self.origins.name(ix)) == Some(ix), "(7) {ix:?}");
+            assert!(!is_named || self.origins.author(self.origins.name(ix)) == Some(ix), "(7) {ix:?}");
         }
     }
 }

@@ -98,8 +98,15 @@ impl State {
                 self.hold(origin, SPENT_HOLD);
             }
         }
+        if reason == GoneReason::Left {
+            self.take_over_from(origin, now);
+        }
         self.replica.doom(ix, now);
+        let was_peer = self.peers.contains_key(&origin);
         self.forget_peer(origin);
+        if was_peer {
+            self.attend_keepers(now);
+        }
         self.drop_answers(origin);
         self.homed_peer_changed(origin, now);
         self.view_changed();

@@ -8,8 +8,10 @@
 //! - `topics/`: topics, and messages to single nodes
 //! - `homed/`: commands whose answer is given once in the cluster
 //! - `peer/`: push, repair, snapshots, readiness
+//! - `disk/`: what goes into a node's file, and how it comes back
 //! - [`State`]: where they meet
 
+mod disk;
 mod event;
 pub(crate) mod homed;
 mod invariants;
@@ -31,6 +33,8 @@ use headcount_cluster::{Member, NodeId, Origin, WallMs};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
+use self::disk::Disk;
+pub use self::disk::{Checkpoint, Restore};
 pub use self::event::StateEvent;
 use self::homed::Homed;
 use self::notices::Notices;
@@ -41,12 +45,13 @@ use self::peer::peers::Peers;
 use self::peer::pulls::Pulls;
 use self::peer::readiness::Readiness;
 use self::peer::receive::Arriving;
-pub use self::replica::Replica;
 use self::replica::inspect::{Inspected, Most};
+pub use self::replica::{KEEPERS_KEY, Replica};
 use self::topics::early::Early;
 use self::topics::gaps::Gaps;
 use crate::busiest::Busiest;
 use crate::dot::Owner;
+pub use crate::journal::Journal;
 use crate::limits::Limits;
 use crate::op::Action;
 use crate::portions::Portions;
@@ -77,6 +82,7 @@ pub struct State {
     early: Early,
     loading: Loading,
     readiness: Readiness,
+    disk: Disk,
     gaps: Gaps,
     events: VecDeque<StateEvent>,
     /// Whether something may be waiting to be sent.
@@ -127,6 +133,7 @@ impl State {
             loading: Loading::default(),
             pulls: Pulls::default(),
             readiness: Readiness::default(),
+            disk: Disk::default(),
             gaps: Gaps::default(),
             events: VecDeque::new(),
             output: false,
@@ -243,6 +250,8 @@ impl State {
             oplog_bytes: self.origins.iter().map(|(_, state)| state.log.bytes()).sum(),
             queued_bytes: self.peers.values().map(|peer| peer.outbox.message_bytes()).max().unwrap_or(0),
             unconfirmed_ops: self.unconfirmed(),
+            disk_behind_seconds: self.disk_behind().as_secs(),
+            disks_absent: self.absent_keepers().len(),
             local_ops: self.local_ops,
             changes_missed: self.changes_missed,
             ..self.stats.clone()

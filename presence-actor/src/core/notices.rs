@@ -45,6 +45,7 @@ pub(crate) struct Notices {
     joining: bool,
     unlinked: bool,
     shortfall: Option<Shortfall>,
+    absent_keepers: Vec<NodeId>,
     /// When it was last said of a peer that its clock is ahead.
     fast_clocks: BTreeMap<Origin, WallMs>,
 }
@@ -72,6 +73,16 @@ impl State {
         self.notice_joining();
         self.notice_unlinked();
         self.notice_shortfall();
+        self.notice_keepers();
+    }
+
+    fn notice_keepers(&mut self) {
+        let absent = self.absent_keepers();
+        let is_long = self.keepers_absent_for() >= self.limits.gossip_interval * UNLINKED_ROUNDS as u32;
+        if absent != self.notices.absent_keepers && (absent.is_empty() || is_long && self.readiness.is_ready()) {
+            self.notices.absent_keepers.clone_from(&absent);
+            self.events.push_back(StateEvent::KeepersAbsent(absent));
+        }
     }
 
     fn notice_shortfall(&mut self) {

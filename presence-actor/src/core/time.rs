@@ -19,8 +19,10 @@ impl State {
         self.count_loneliness();
         self.repair_round();
         self.end_hold();
+        self.attend_keepers(now);
+        self.cap_journal();
         self.prune();
-        self.forget_origins();
+        self.forget_origins(now);
         self.bury_strangers(now);
         self.remove_orphans(now);
         self.homed_gossip(now);
@@ -43,7 +45,7 @@ impl State {
             if !self.keyspace.keys.get(&key).is_some_and(Entry::is_orphan) {
                 continue;
             }
-            if self.is_home(&key) {
+            if self.is_home(&key) && !self.awaits_files {
                 self.replica.remove_orphan(&key, now);
             } else {
                 self.replica.keyspace.orphans.insert(key);
@@ -70,7 +72,8 @@ impl State {
         if set_by == self.me || self.origins.standing(set_by) != Standing::Gone {
             return set_by == self.me;
         }
-        self.is_home(key)
+        // A later file may have a later deadline.
+        self.is_home(key) && !self.awaits_files
     }
 
     /// A moment for the clock from a peer's stamp.

@@ -12,8 +12,6 @@ use foldhash::fast::RandomState;
 use headcount_cluster::Origin;
 use indexmap::IndexMap;
 
-use crate::limits::MAX_FORGOTTEN_ORIGINS;
-
 /// The numbers of forgotten origins, the oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Forgotten {
@@ -23,13 +21,13 @@ pub(crate) struct Forgotten {
 impl Forgotten {
     /// Remembers that an origin was known up to `applied`, or further.
     pub(crate) fn remember(&mut self, origin: Origin, applied: u64) {
-        let applied = self.recall(origin).unwrap_or(0).max(applied);
-        self.known.insert(origin, applied);
+        let known = self.known.entry(origin).or_default();
+        *known = applied.max(*known);
     }
 
     /// Forgets for good what exceeds the cap, the oldest first and none that is spoken of.
-    pub(crate) fn shrink(&mut self, is_spoken_of: impl Fn(Origin) -> bool) {
-        let mut excess = self.known.len().saturating_sub(MAX_FORGOTTEN_ORIGINS);
+    pub(crate) fn shrink(&mut self, cap: usize, is_spoken_of: impl Fn(Origin) -> bool) {
+        let mut excess = self.known.len().saturating_sub(cap);
         if excess > 0 {
             self.known.retain(|origin, _| {
                 let keep = excess == 0 || is_spoken_of(*origin);
@@ -58,6 +56,7 @@ impl Forgotten {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limits::MAX_FORGOTTEN_ORIGINS;
 
     #[test]
     fn the_cap_takes_the_oldest_of_which_nobody_speaks() {
@@ -66,11 +65,11 @@ mod tests {
         (0..many).for_each(|n| forgotten.remember(Origin(n), n + 1));
         forgotten.remember(Origin(0), 0);
         assert_eq!(forgotten.get(Origin(0)), Some(1), "what was known stays known");
-        forgotten.shrink(|_| false);
+        forgotten.shrink(MAX_FORGOTTEN_ORIGINS, |_| false);
         assert_eq!(forgotten.iter().count(), MAX_FORGOTTEN_ORIGINS, "the cap fits");
         forgotten.remember(Origin(many), 7);
-        forgotten.shrink(|origin| origin == Origin(1));
-        assert_eq!(forgotten.get(Origin(0)), Some(1), "it was remembered anew");
+        forgotten.shrink(MAX_FORGOTTEN_ORIGINS, |origin| origin <= Origin(1));
+        assert_eq!(forgotten.get(Origin(0)), Some(1), "it is spoken of");
         assert_eq!((forgotten.get(Origin(1)), forgotten.get(Origin(2))), (Some(2), None));
         assert_eq!(forgotten.iter().count(), MAX_FORGOTTEN_ORIGINS);
         assert_eq!(forgotten.recall(Origin(many)), Some(7));

@@ -5,7 +5,8 @@
 //! them together are the version vector. A stream may wait: an operation that observed another origin's row is
 //! applied only once that row's dot is covered ([`inbox`]), otherwise a removal could overtake what it removes.
 //! An origin that is Gone and of which nothing is left anywhere is forgotten: its index is used again, and only its
-//! number stays for a while ([`forgotten`]).
+//! number stays for a while ([`forgotten`]). Where data is on disk, rows outlive thousands of origins. There an origin
+//! is forgotten with its rows still here, and is *dormant*: it keeps its index, and stands in no vector.
 
 mod forgotten;
 pub(crate) mod inbox;
@@ -43,6 +44,8 @@ pub(crate) struct Origins {
     list: Vec<OriginState>,
     free: Vec<OriginIx>,
     by_origin: BTreeMap<Origin, OriginIx>,
+    /// Forgotten, and still named by rows.
+    dormant: BTreeMap<Origin, OriginIx>,
     gone: BTreeSet<Origin>,
     /// Those that have written anything.
     written: BTreeSet<Origin>,
@@ -72,7 +75,7 @@ impl Origins {
         };
         let (log, inbox) = (Oplog::default(), Inbox::default());
         let state = OriginState { origin, applied, member: false, log, inbox };
-        let ix = if let Some(ix) = self.free.pop() {
+        let ix = if let Some(ix) = self.dormant.remove(&origin).or_else(|| self.free.pop()) {
             *self.get_mut(ix) = state;
             ix
         } else {
@@ -103,7 +106,7 @@ impl Origins {
         self.authors.set_bare(ix);
     }
 
-    /// Lets go of an origin that is Gone. Nothing may hold its index any more.
+    /// Takes an origin that is Gone out of the vector. It is dormant until it is [released](Self::release).
     pub(crate) fn forget(&mut self, ix: OriginIx) {
         self.set_bare(ix);
         let OriginState { origin, applied, .. } = *self.get(ix);
@@ -111,8 +114,44 @@ impl Origins {
         self.by_origin.remove(&origin);
         self.gone.remove(&origin);
         self.written.remove(&origin);
-        self.free.push(ix);
+        self.dormant.insert(origin, ix);
         self.forgotten.remember(origin, applied);
+    }
+
+    /// Frees the indices of dormant origins that nothing names any more.
+    pub(crate) fn release(&mut self, is_named: impl Fn(OriginIx) -> bool) {
+        for (origin, ix) in self.dormant.extract_if(.., |_, ix| !is_named(*ix)) {
+            self.free.push(ix);
+            // Its last row has gone only now, so its number is the last to go.
+            let applied = self.forgotten.recall(origin).unwrap_or(0);
+            self.forgotten.remember(origin, applied);
+        }
+    }
+
+    /// Drops the oldest numbers beyond `cap`, but none of an origin that is dormant or spoken of.
+    pub(crate) fn shrink_forgotten(&mut self, cap: usize, is_spoken_of: impl Fn(Origin) -> bool) {
+        let cap = cap + self.dormant.len();
+        self.forgotten.shrink(cap, |origin| self.dormant.contains_key(&origin) || is_spoken_of(origin));
+    }
+
+    pub(crate) fn is_dormant(&self, ix: OriginIx) -> bool {
+        self.dormant.contains_key(&self.name(ix))
+    }
+
+    pub(crate) fn any_dormant(&self) -> bool {
+        !self.dormant.is_empty()
+    }
+
+    /// The index by which rows name an origin, dormant or not.
+    pub(crate) fn author(&self, origin: Origin) -> Option<OriginIx> {
+        self.find(origin).or_else(|| self.dormant.get(&origin).copied())
+    }
+
+    /// Drops the logs of all origins but one.
+    pub(crate) fn clear_logs_but(&mut self, kept: OriginIx) {
+        for ix in self.by_origin.values().filter(|ix| **ix != kept) {
+            self.list[ix.index()].log.clear();
+        }
     }
 
     /// How many there are.
@@ -121,6 +160,7 @@ impl Origins {
     }
 
     /// A number above all indices.
+    #[cfg(test)]
     pub(crate) fn slots(&self) -> usize {
         self.list.len()
     }

@@ -112,6 +112,14 @@ impl Entry {
         }
     }
 
+    /// The rows of a field, or of the string.
+    pub(crate) fn register(&self, field: Option<&[u8]>) -> Option<&Register> {
+        match field {
+            None => Some(self.string()),
+            Some(field) => self.hash()?.rows.get(field),
+        }
+    }
+
     pub(crate) fn expiry(&self) -> &[ExpiryRow] {
         match self {
             Self::Various(various) => &various.expiry,

@@ -22,6 +22,7 @@ pub(crate) struct Erase<'a> {
     pub(crate) author: OriginIx,
     /// The removing operation's sequence number.
     pub(crate) seq: u64,
+    /// Sorted: a lasting key has rows of thousands of origins.
     pub(crate) dots: SmallVec<[(OriginIx, u64); 1]>,
     pub(crate) counts: Vec<ErasedCount<'a>>,
 }
@@ -32,7 +33,8 @@ impl Erase<'_> {
         if tag.origin == self.author {
             return tag.seq < self.seq;
         }
-        self.dots.iter().any(|(origin, seq)| *origin == tag.origin && tag.seq <= *seq)
+        let next = self.dots.partition_point(|dot| *dot < (tag.origin, tag.seq));
+        self.dots.get(next).is_some_and(|(origin, _)| *origin == tag.origin)
     }
 
     /// How much of a contribution that has grown since was observed.

@@ -79,6 +79,11 @@ impl Keyspace {
         self.mixed.len()
     }
 
+    /// Whether a row or a spent contribution names an origin.
+    pub(crate) fn names(&self, origin: OriginIx) -> bool {
+        self.ledger.rows_of(origin) > 0 || self.spent.names(origin)
+    }
+
     /// Applies an operation; `erase` is its observation, resolved.
     pub(crate) fn apply(&mut self, op: &Op<'_>, erase: &Erase<'_>, effect: Effect, authors: &Authors) {
         let tag = |owner: Owner| Tag { origin: erase.author, owner, seq: erase.seq, stamp: op.stamp };

@@ -40,7 +40,7 @@ pub(crate) struct Contribution {
     pub(crate) total: i64,
     /// Steps up to this sequence number are erased;
     pub(crate) erased_through: u64,
-    /// they summed up to this.
+    /// they summed up to this, less what other contributions have been folded into this one.
     pub(crate) erased: i64,
 }
 
@@ -94,6 +94,13 @@ impl Row {
             Held::Lasting(value) => Content::Value { value, expiry: ValueExpiry::Never },
             Held::Value(held) => Content::Value { value: &held.0, expiry: held.1 },
             Held::Count(count) => Content::Count(count),
+        }
+    }
+
+    pub(crate) fn contribution(&self) -> Option<&Contribution> {
+        match &self.held {
+            Held::Count(count) => Some(count),
+            Held::Lasting(_) | Held::Value(_) => None,
         }
     }
 
@@ -253,10 +260,7 @@ impl Register {
 
     /// An origin's own contribution.
     pub(crate) fn contribution(&self, origin: OriginIx, owner: Owner) -> Option<&Contribution> {
-        self.rows.iter().find_map(|row| match row.content() {
-            Content::Count(count) if row.tag.origin == origin && row.tag.owner == owner => Some(count),
-            Content::Count(_) | Content::Value { .. } => None,
-        })
+        self.rows.iter().filter(|row| row.tag.origin == origin && row.tag.owner == owner).find_map(Row::contribution)
     }
 
     /// Removes what was observed: rows whole, and of contributions that have grown since the observed part.

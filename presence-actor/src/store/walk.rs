@@ -80,6 +80,18 @@ impl Cursor {
 }
 
 impl Keyspace {
+    /// Whether a walk that stops after this piece has met some contributions to a counter, and not all.
+    pub(crate) fn splits_counter(&self, key: &[u8], piece: Piece<'_>) -> bool {
+        let (field, last) = match piece {
+            Piece::String(row) => (None, dot(row)),
+            Piece::Field(field, row) => (Some(&**field), dot(row)),
+            Piece::Expiry(_) | Piece::Member(..) | Piece::Element(..) => return false,
+        };
+        let Some(register) = self.keys.get(key).and_then(|entry| entry.register(field)) else { return false };
+        let counts = || register.rows.iter().filter(|row| row.contribution().is_some()).map(dot);
+        counts().any(|dot| dot <= last) && counts().any(|dot| dot > last)
+    }
+
     /// Goes on from a cursor until `visit` has enough, or to the end.
     pub(crate) fn walk<'a>(
         &'a self,

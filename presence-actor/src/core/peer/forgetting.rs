@@ -9,17 +9,23 @@
 //! The trap: a log that outlives the origin. A joiner that is served from logs would get a row, and never the removal
 //! that the forgotten origin had written. So a batch of origins is forgotten only after all that the logs held when the
 //! batch began is pruned. A node that lacks any of that history needs a snapshot, which is right.
+//!
+//! With data on disk an origin retires though rows of it stay, and files of any age return. Then a batch begins with an
+//! empty operation, the *witness*: a vector without it shows that a node needs a snapshot.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crdts::VClock;
-use headcount_cluster::Origin;
+use headcount_cluster::{Origin, WallMs};
 
+use crate::answers::Dot;
 use crate::core::State;
 use crate::dot::OriginIx;
+use crate::journal::Record;
 use crate::life::Age;
-use crate::limits::SPENT_HOLD;
+use crate::limits::{MAX_FORGOTTEN_ORIGINS, MAX_FORGOTTEN_WITH_DISKS, SPENT_HOLD};
+use crate::op::Action;
 use crate::origin::OriginState;
 use crate::store::authors::Standing;
 use crate::wire::{Known, WireVector};
@@ -38,6 +44,9 @@ struct Batch {
     origins: Vec<Origin>,
     /// What was known then.
     vector: VClock<Origin>,
+    /// What the peers knew when they had agreed. A removal among that may have seen only some rows of the origins, so
+    /// it must be applied here before they are folded.
+    barrier: Option<WireVector>,
 }
 
 impl State {
@@ -91,34 +100,41 @@ impl State {
     }
 
     /// Forgets origins that nobody has anything of.
-    pub(crate) fn forget_origins(&mut self) {
+    pub(crate) fn forget_origins(&mut self, now: WallMs) {
         // A node that is not ready has not met all others, and a snapshot may bring rows of any of them.
         if !self.readiness.is_ready() || self.loading.is_under_way() {
             return;
         }
         let peers = &self.peers;
-        self.replica.origins.forgotten.shrink(|origin| peers.values().any(|peer| peer.vector.contains_key(&origin)));
-        if self.is_held() {
+        let cap = if self.is_lasting() { MAX_FORGOTTEN_WITH_DISKS } else { MAX_FORGOTTEN_ORIGINS };
+        self.replica
+            .origins
+            .shrink_forgotten(cap, |origin| peers.values().any(|peer| peer.vector.contains_key(&origin)));
+        self.release_dormant();
+        if self.is_held() || self.closed || !self.absent_keepers().is_empty() {
             return;
         }
         match self.forgetting.batch.take() {
-            None => self.begin_to_forget(),
+            None => self.begin_to_forget(now),
             Some(batch) if self.keeps_history_of(&batch.vector) => self.forgetting.batch = Some(batch),
-            Some(batch) => batch.origins.into_iter().for_each(|origin| self.forget_if_agreed(origin)),
+            Some(batch) => self.forget_what_is_agreed(batch),
         }
     }
 
-    fn begin_to_forget(&mut self) {
+    fn begin_to_forget(&mut self, now: WallMs) {
         let retired = |ix: &OriginIx| self.is_retired(*ix);
         let name = |ix: OriginIx| self.origins.name(ix);
         let origins: Vec<Origin> = self.origins.indices().into_iter().filter(retired).map(name).collect();
         if origins.is_empty() {
             return;
         }
+        if self.is_lasting() {
+            self.replica.commit(now, Action::Settled { through: self.homed.calls.told });
+        }
         for ix in self.origins.indices() {
             self.replica.origins.get_mut(ix).log.seal();
         }
-        self.forgetting.batch = Some(Batch { origins, vector: self.origins.vector() });
+        self.forgetting.batch = Some(Batch { origins, vector: self.origins.vector(), barrier: None });
     }
 
     /// Whether any log reaches back into what a vector covers.
@@ -126,12 +142,55 @@ impl State {
         self.origins.iter().any(|(_, state)| state.log.first().is_some_and(|first| first <= vector.get(&state.origin)))
     }
 
-    fn forget_if_agreed(&mut self, origin: Origin) {
-        let Some(ix) = self.origins.find(origin).filter(|ix| self.is_retired(*ix)) else { return };
-        let seq = self.origins.get(ix).applied;
-        if !self.peers.values().all(|peer| peer.has_retired(origin, seq)) {
+    fn forget_what_is_agreed(&mut self, mut batch: Batch) {
+        batch.origins.retain(|origin| self.is_retired_by_all(*origin));
+        if self.is_lasting() && !batch.origins.is_empty() {
+            let of_peers = || self.peers.values().flat_map(|peer| peer.vector.clone()).collect();
+            let barrier = batch.barrier.get_or_insert_with(of_peers);
+            // An operation that has died with its last holder does not come.
+            let comes = |&(origin, seq): &(Origin, u64)| {
+                self.origins.applied(origin) < seq && self.peers_that_have(Dot { origin, seq }) > 0
+            };
+            if barrier.iter().any(comes) {
+                self.forgetting.batch = Some(batch);
+                return;
+            }
+        }
+        batch.origins.into_iter().for_each(|origin| self.forget(origin));
+        self.release_dormant();
+    }
+
+    fn is_retired_by_all(&self, origin: Origin) -> bool {
+        let seq = self.origins.applied(origin);
+        self.origins.find(origin).is_some_and(|ix| self.is_retired(ix))
+            && self.peers.values().all(|peer| peer.has_retired(origin, seq))
+    }
+
+    /// Forgets origins that a snapshot or this node's file has forgotten, and of which only shared rows are here.
+    pub(crate) fn forget_as_told(&mut self, forgotten: &[(Origin, u64)]) {
+        if !self.is_lasting() {
             return;
         }
+        let before = self.origins.len();
+        for (origin, seq) in forgotten {
+            let Some(ix) = self.origins.find(*origin).filter(|ix| self.is_idle(*ix)) else { continue };
+            if self.origins.get(ix).applied == *seq && !self.peers.contains_key(origin) {
+                self.replica.origins.set_standing(ix, Standing::Gone);
+                self.replica.origins.get_mut(ix).log.clear();
+                self.replica.doomed.retain(|doomed| *doomed != ix);
+                self.forget(*origin);
+            }
+        }
+        if self.origins.len() < before {
+            // One of them may hold the witness.
+            self.replica.origins.clear_logs_but(self.replica.me);
+            self.replica.keyspace.deadlines.recheck_overdue();
+            self.release_dormant();
+        }
+    }
+
+    fn forget(&mut self, origin: Origin) {
+        let Some(ix) = self.origins.find(origin) else { return };
         for peer in self.peers.values_mut() {
             peer.link.repairs.retain(|repair| repair.origin != ix);
         }
@@ -139,18 +198,28 @@ impl State {
         self.early.forget(origin);
         self.replica.keyspace.spent.forget_origin(origin);
         self.replica.origins.forget(ix);
+        self.replica.record(&Record::Forgot(origin));
     }
 
-    /// Whether an origin is Gone and nothing of it is held.
+    pub(crate) fn release_dormant(&mut self) {
+        let keyspace = &self.replica.keyspace;
+        self.replica.origins.release(|ix| keyspace.names(ix));
+    }
+
+    /// Whether an origin is Gone and nothing of it is held, or only rows that may stay.
     fn is_retired(&self, ix: OriginIx) -> bool {
-        let state = self.origins.get(ix);
-        ix != self.me
-            && self.origins.standing(ix) == Standing::Gone
-            && state.log.first().is_none()
-            && state.inbox.is_empty()
-            && self.keyspace.ledger.rows_of(ix) == 0
-            && !self.keyspace.spent.names(ix)
+        self.origins.standing(ix) == Standing::Gone
+            && self.origins.get(ix).log.first().is_none()
+            && (!self.keyspace.names(ix) || self.is_lasting())
             && !self.doomed.contains(&ix)
+            && self.is_idle(ix)
+    }
+
+    /// Whether an origin owns no row here, and no operation of it waits.
+    fn is_idle(&self, ix: OriginIx) -> bool {
+        ix != self.me
+            && self.origins.get(ix).inbox.is_empty()
+            && self.keyspace.ledger.any_owner(ix).is_none()
             && !self.arriving.is_blocked(ix)
             && self.early_erasures.iter().all(|erasure| erasure.author != ix)
     }

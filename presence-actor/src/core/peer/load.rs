@@ -134,6 +134,10 @@ impl State {
             return;
         }
         if let Some(covered) = last {
+            // Before the merge, because this node's next writes may have seen rows of it.
+            if let Some(journal) = &mut self.replica.journal {
+                journal.add_snapshot(load.chunks.iter().cloned(), covered.clone());
+            }
             load.merge = Some(Merge::new(covered, self.replica.keyspace.seed));
             self.refuse_snapshots();
         }
@@ -143,17 +147,13 @@ impl State {
     pub(crate) fn merge_slice(&mut self, now: WallMs) {
         let Some(mut load) = self.loading.load.take_if(|load| load.merge.is_some()) else { return };
         let Some(merge) = &mut load.merge else { return };
-        if let Some(chunk) = load.chunks.front_mut() {
-            match self.merge_parts(merge, chunk) {
-                Ok(merged) if merged == chunk.len() => drop(load.chunks.pop_front()),
-                Ok(merged) => *chunk = chunk.slice(merged..),
-                Err(error) => {
-                    // The rest is as good as what came; the vector is not joined, so nothing is taken for known.
-                    tracing::warn!(node = %self.name(), %error, "a snapshot is malformed and is dropped");
-                    self.stats.garbage_frames += 1;
-                    self.loading.litter = Some(load);
-                    return;
-                }
+        if !load.chunks.is_empty() {
+            if let Err(error) = self.merge_chunks(merge, &mut load.chunks) {
+                // The rest is as good as what came; the vector is not joined, so nothing is taken for known.
+                tracing::warn!(node = %self.name(), %error, "a snapshot is malformed and is dropped");
+                self.stats.garbage_frames += 1;
+                self.loading.litter = Some(load);
+                return;
             }
             self.replica.repeat_erasures();
         } else if self.replica.sweep_slice(merge, self.portions.slice_rows) {
@@ -164,14 +164,44 @@ impl State {
         self.loading.load = Some(load);
     }
 
-    /// Merges a slice of a chunk; returns how many of its bytes that were.
-    fn merge_parts(&mut self, merge: &mut Merge, chunk: &Bytes) -> Result<usize, CodecError> {
-        let mut rest = &chunk[..];
-        for _ in 0..self.portions.slice_rows {
-            if rest.is_empty() {
-                break;
+    /// Merges a snapshot from this node's file, all at once.
+    pub(crate) fn merge_stored(&mut self, chunks: VecDeque<Bytes>, covered: Known, now: WallMs) {
+        let is_first = self.keyspace.changes == 0;
+        let merge = Some(if is_first { Merge::first(covered) } else { Merge::new(covered, self.keyspace.seed) });
+        self.loading.load = Some(Load { from: self.origin(), id: 0, chunks, bytes: 0, heard_in: 0, merge });
+        while self.loading.is_merging() {
+            self.merge_slice(now);
+        }
+    }
+
+    /// Merges a slice, and on to the end of a folded counter.
+    fn merge_chunks(&mut self, merge: &mut Merge, chunks: &mut VecDeque<Bytes>) -> Result<(), CodecError> {
+        let mut most = self.portions.slice_rows;
+        while let Some(chunk) = chunks.pop_front() {
+            let merged = self.merge_parts(merge, &chunk, std::mem::take(&mut most))?;
+            if merged < chunk.len() {
+                chunks.push_front(chunk.slice(merged..));
             }
-            match wire::decode_part(&mut rest)? {
+            if merge.folded.is_none() {
+                return Ok(());
+            }
+        }
+        self.replica.sweep_folded(merge, None);
+        Ok(())
+    }
+
+    /// Merges about `most` parts of a chunk; returns how many of its bytes that were.
+    fn merge_parts(&mut self, merge: &mut Merge, chunk: &Bytes, mut most: usize) -> Result<usize, CodecError> {
+        let mut rest = &chunk[..];
+        while !rest.is_empty() {
+            let merged = chunk.len() - rest.len();
+            let part = wire::decode_part(&mut rest)?;
+            self.replica.sweep_folded(merge, Some(&part));
+            if most == 0 && merge.folded.is_none() {
+                return Ok(merged);
+            }
+            most = most.saturating_sub(1);
+            match part {
                 Part::Key(key) => merge.key = key.0.into(),
                 Part::String(tag, content) => self.replica.merge_row(merge, None, tag, content),
                 Part::Field(field, tag, content) => self.replica.merge_row(merge, Some(field.0), tag, content),
@@ -182,7 +212,7 @@ impl State {
                 Part::Element(name, owner, value) => self.replica.merge_element(merge, name, owner, value.0),
             }
         }
-        Ok(chunk.len() - rest.len())
+        Ok(chunk.len())
     }
 
     /// All that the snapshot covers is known here now.
@@ -194,11 +224,14 @@ impl State {
             }
         }
         for (origin, seq) in &covered.forgotten {
-            match self.origins.find(*origin) {
-                Some(ix) => self.join(ix, *seq),
-                None => self.replica.origins.forgotten.remember(*origin, *seq),
+            if self.origins.author(*origin).is_none() {
+                self.replica.origins.forgotten.remember(*origin, *seq);
+            } else if *seq > self.origins.applied(*origin) {
+                let ix = self.replica.intern(*origin);
+                self.join(ix, *seq);
             }
         }
+        self.forget_as_told(&covered.forgotten);
         let gone: Vec<Origin> = covered.forgotten.iter().map(|(origin, _)| *origin).collect();
         self.handle_gone(&gone, GoneReason::Reported, now);
         self.replica.repeat_erasures();

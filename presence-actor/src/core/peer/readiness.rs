@@ -19,7 +19,6 @@ use super::Peer;
 use super::fleet::Fleet;
 use crate::core::{State, StateEvent};
 use crate::limits::LONELY_ROUNDS;
-use crate::wire::WireVector;
 
 /// Gossip rounds for which a joiner waits to meet everybody: one that cannot be reached from here must not keep it
 /// from its work. Five seconds at the default interval.
@@ -175,6 +174,7 @@ impl State {
         {
             self.readiness.ready = Some(by.clone());
             self.events.push_back(StateEvent::Ready(by));
+            self.attend_keepers(self.life.round_at());
             self.tell_readiness();
         }
     }
@@ -232,7 +232,8 @@ impl State {
         (may_begin && knows_all()).then_some(ReadyBy::First)
     }
 
-    fn knows(&self, vector: &WireVector) -> bool {
+    /// Whether this node has applied all that a vector covers.
+    pub fn knows(&self, vector: &[(Origin, u64)]) -> bool {
         vector.iter().all(|(origin, seq)| self.origins.applied(*origin) >= *seq)
     }
 }

@@ -120,6 +120,10 @@ impl State {
                 repairs.push(Repair { origin: ix, next, until: pushed });
             }
         }
+        if beyond && self.is_lasting() {
+            // Two logs could each give the witness that the other has dropped.
+            repairs.clear();
+        }
         let me = self.origins.get(self.me);
         let mine = known.get(&me.origin).copied().unwrap_or(0);
         let reaches = me.log.reaches(mine + 1, me.applied);
@@ -195,7 +199,7 @@ impl State {
             bytes -= before - log.bytes();
         }
         self.replica.keyspace.spent.shrink();
-        if self.loading.is_under_way() || self.is_held() || self.has_yet_to_meet() {
+        if self.loading.is_under_way() || self.is_held() || self.has_yet_to_meet() || self.awaits_files {
             return; // what a snapshot brings may continue what was erased here
         }
         let (origins, peers) = (&self.replica.origins, &self.peers);

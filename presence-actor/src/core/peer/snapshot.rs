@@ -7,6 +7,7 @@
 //!
 //! The walk ([`crate::store::walk`]) meets every row that stays, whatever changes between two chunks.
 
+use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -24,12 +25,28 @@ use crate::store::walk::{Cursor, Piece};
 use crate::wire;
 use crate::wire::{Frame, Known, Part, WireContent, WireExpiry, WireTag};
 
+/// Bytes from which on a chunk takes nothing more, for any reason.
+const LARGE_CHUNK_BYTES: usize = 512 * 1024;
+
 /// A snapshot on its way to a peer.
 #[derive(Debug)]
 pub(crate) struct Serving {
     id: u64,
-    known: Known,
-    stage: Stage,
+    walk: Walk,
+}
+
+/// A snapshot in the making.
+#[derive(Debug)]
+pub(crate) struct Walk {
+    pub(crate) known: Known,
+    /// What is left to do.
+    stages: VecDeque<Stage>,
+}
+
+impl Walk {
+    pub(crate) fn is_done(&self) -> bool {
+        self.stages.is_empty()
+    }
 }
 
 /// Where the walk stands.
@@ -41,14 +58,13 @@ enum Stage {
     Answered(Option<AnswerKey>),
     /// Among rows.
     Rows(Cursor),
-    Done,
 }
 
 /// A chunk in the making.
 #[derive(Debug)]
-struct Chunk {
+pub(crate) struct Chunk {
     portions: Portions,
-    bytes: Vec<u8>,
+    pub(crate) bytes: Vec<u8>,
     parts: u64,
     rows: usize,
 }
@@ -74,16 +90,28 @@ impl Chunk {
 impl State {
     /// A peer asks for a snapshot.
     pub(crate) fn serve_snapshot(&mut self, to: Origin, id: u64) {
+        let walk = self.begin_walk([Stage::Spent(None), Stage::Answered(None), Stage::Rows(Cursor::Start)]);
+        let Some(peer) = self.peers.get_mut(to) else { return };
+        match walk {
+            Some(walk) => peer.link.serving = Some(Serving { id, walk }),
+            None => peer.outbox.send(&Frame::SnapshotRefused { id }),
+        }
+    }
+
+    /// A snapshot for this node's file. Spent contributions come last: one that is erased during the walk would
+    /// otherwise be in neither part.
+    pub(crate) fn begin_stored_walk(&self) -> Option<Walk> {
+        self.begin_walk([Stage::Answered(None), Stage::Rows(Cursor::Start), Stage::Spent(None)])
+    }
+
+    fn begin_walk(&self, stages: [Stage; 3]) -> Option<Walk> {
         // While rows are merged that the vector does not cover yet, nobody should build on them.
-        let busy = self.loading.is_merging() || self.has_erased_what_comes();
+        if self.loading.is_merging() || self.has_erased_what_comes() {
+            return None;
+        }
         let known =
             Known { vector: self.wire_vector(), retired: vec![], forgotten: self.origins.forgotten.iter().collect() };
-        let Some(peer) = self.peers.get_mut(to) else { return };
-        if busy {
-            peer.outbox.send(&Frame::SnapshotRefused { id });
-            return;
-        }
-        peer.link.serving = Some(Serving { id, known, stage: Stage::Spent(None) });
+        Some(Walk { known, stages: stages.into() })
     }
 
     /// Whether an own operation has erased what the vector does not cover yet, and it is still to come. With a snapshot
@@ -105,12 +133,10 @@ impl State {
     /// The next bulk frame to a peer; `None` when there is nothing.
     pub fn poll_bulk(&mut self, to: Origin) -> Option<Bytes> {
         let mut serving = self.peers.get_mut(to).filter(|peer| peer.is_linked())?.link.serving.take()?;
-        let mut chunk = Chunk::new(self.portions);
-        while !chunk.is_full() && !matches!(serving.stage, Stage::Done) {
-            self.walk(&mut serving.stage, &mut chunk);
-        }
-        let done = matches!(serving.stage, Stage::Done);
-        let last = done.then(|| serving.known.clone());
+        let chunk = self.next_chunk(&mut serving.walk);
+        // Many forgotten origins and a large row might not fit into one frame.
+        let done = serving.walk.is_done() && chunk.bytes.len() < LARGE_CHUNK_BYTES;
+        let last = done.then(|| serving.walk.known.clone());
         let mut bytes = wire::encode(&Frame::Snapshot { id: serving.id, parts: chunk.parts, last });
         bytes.extend_from_slice(&chunk.bytes);
         self.stats.snapshot_bytes_served += bytes.len() as u64;
@@ -122,17 +148,25 @@ impl State {
         Some(bytes.into())
     }
 
-    /// One step of the walk.
-    fn walk(&self, stage: &mut Stage, chunk: &mut Chunk) {
-        *stage = match std::mem::replace(stage, Stage::Done) {
-            Stage::Spent(after) => self.walk_spent(after.as_ref(), chunk),
-            Stage::Answered(after) => self.walk_answered(after, chunk),
-            Stage::Rows(cursor) => self.walk_rows(cursor, chunk),
-            Stage::Done => Stage::Done,
-        };
+    /// The next chunk of a walk.
+    pub(crate) fn next_chunk(&self, walk: &mut Walk) -> Chunk {
+        let mut chunk = Chunk::new(self.portions);
+        while !chunk.is_full()
+            && let Some(stage) = walk.stages.pop_front()
+        {
+            let rest = match stage {
+                Stage::Spent(after) => self.walk_spent(after.as_ref(), &mut chunk),
+                Stage::Answered(after) => self.walk_answered(after, &mut chunk),
+                Stage::Rows(cursor) => self.walk_rows(cursor, &mut chunk),
+            };
+            if let Some(rest) = rest {
+                walk.stages.push_front(rest);
+            }
+        }
+        chunk
     }
 
-    fn walk_spent(&self, after: Option<&SpentKey>, chunk: &mut Chunk) -> Stage {
+    fn walk_spent(&self, after: Option<&SpentKey>, chunk: &mut Chunk) -> Option<Stage> {
         for (key, count) in self.keyspace.spent.after(after) {
             let (name, field, origin, owner) = key;
             let tag = Tag { origin: *origin, owner: *owner, seq: count.seq, stamp: headcount_cluster::Hlc::default() };
@@ -144,7 +178,7 @@ impl State {
                 None => Part::String(tag, content),
             });
             if chunk.is_full() {
-                return Stage::Spent(Some(key.clone()));
+                return Some(Stage::Spent(Some(key.clone())));
             }
         }
         // This node keeps no answers to its own calls; who loads may, from operations, and will not see what settled
@@ -153,20 +187,20 @@ impl State {
         for (caller, through) in self.homed.answered.settled().chain([own]) {
             chunk.put(&Part::Settled(caller, through));
         }
-        Stage::Answered(None)
+        None
     }
 
-    fn walk_answered(&self, after: Option<AnswerKey>, chunk: &mut Chunk) -> Stage {
+    fn walk_answered(&self, after: Option<AnswerKey>, chunk: &mut Chunk) -> Option<Stage> {
         for (caller, number, record) in self.homed.answered.after(after) {
             chunk.put(&Part::Answered(caller, number, record.clone()));
             if chunk.is_full() {
-                return Stage::Answered(Some((caller, number, record.dot.origin)));
+                return Some(Stage::Answered(Some((caller, number, record.dot.origin))));
             }
         }
-        Stage::Rows(Cursor::Start)
+        None
     }
 
-    fn walk_rows(&self, mut cursor: Cursor, chunk: &mut Chunk) -> Stage {
+    fn walk_rows(&self, mut cursor: Cursor, chunk: &mut Chunk) -> Option<Stage> {
         let mut current = None;
         self.keyspace.walk(&mut cursor, |key, piece| {
             if current != Some(key) {
@@ -174,9 +208,11 @@ impl State {
                 current = Some(key);
             }
             self.put_piece(piece, chunk);
-            if chunk.is_full() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            // A fold between two chunks would show some contributions twice, or not at all.
+            let may_end = || chunk.bytes.len() >= LARGE_CHUNK_BYTES || !self.keyspace.splits_counter(key, piece);
+            if chunk.is_full() && may_end() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
-        if cursor.is_at_end() { Stage::Done } else { Stage::Rows(cursor) }
+        (!cursor.is_at_end()).then_some(Stage::Rows(cursor))
     }
 
     fn put_piece(&self, piece: Piece<'_>, chunk: &mut Chunk) {

@@ -44,7 +44,11 @@ impl Replica {
                 (hash.and_then(|hash| hash.rows.get(field)), Error::HashValueNotAnInteger)
             }
         };
-        let (sum, step) = self.step(register, owner, by, not_a_number)?;
+        let (sum, mut step) = self.step(register, owner, by, not_a_number)?;
+        if step.epoch > self.written() && owner.is_shared() {
+            self.fold_counter(key, field, now);
+            step.epoch = self.written() + 1;
+        }
         let action = Action::Incr { key: Raw(key), field: field.map(Raw), owner, step };
         self.commit_answering(now, action, call.zip(Some(&Answer::Number(sum))));
         Ok(sum)

@@ -20,6 +20,7 @@ use crate::blob::Blob;
 use crate::dot::{OriginIx, Owner, Tag};
 use crate::element::ElementKey;
 use crate::op::Op;
+use crate::store::authors::Standing;
 use crate::store::before::Spot;
 use crate::store::entry::Entry;
 use crate::store::expiry::ExpiryRow;
@@ -28,8 +29,8 @@ use crate::store::list::Element;
 use crate::store::members::Members;
 use crate::store::register::{Content, Contribution, Desk, Register, Row, ValueExpiry};
 use crate::store::spent::SpentCount;
-use crate::store::walk::Cursor;
-use crate::wire::{Known, WireContent, WireExpiry, WireTag};
+use crate::store::walk::{Cursor, Stop};
+use crate::wire::{Known, Part, WireContent, WireExpiry, WireTag};
 
 /// Tables for the hashes of a snapshot's rows. A single one would hold readers up while it grows.
 const SEEN_TABLES: usize = 1024;
@@ -45,6 +46,8 @@ pub(crate) struct Merge {
     hasher: FixedState,
     /// The key that the parts are of.
     pub(crate) key: Blob,
+    /// A counter of that key that readers must not see before it is swept.
+    pub(crate) folded: Option<Stop>,
     /// How far rows are swept, once no chunk is left,
     swept: Cursor,
     /// and what is to be swept again.
@@ -131,14 +134,19 @@ impl Replica {
         if let WireContent::Spent { epoch, total } = content {
             self.keyspace.spent.record(spent_key, SpentCount { epoch, seq: tag.seq, total });
         }
-        let registers = self.keyspace.keys.get(&key).map(|entry| match field {
-            None => Some(entry.string()),
-            Some(field) => entry.hash().and_then(|hash| hash.rows.get(field)),
-        });
-        let register = registers.flatten();
+        let register = self.keyspace.keys.get(&key).and_then(|entry| entry.register(field));
         let change = judge(register, &tag, known, applied, content, spent_here);
-        if matches!(change, Change::Nothing) {
-            return;
+        // Both halves of a fold must show at once: the contributions that it took go when their sum has come.
+        let may_be_folded = self.origins.standing(tag.origin) != Standing::Up && !merge.is_first();
+        let is_row = matches!(content, WireContent::Count { .. });
+        match change {
+            Change::Nothing => return,
+            Change::DropCount if may_be_folded && merge.covers(wire.origin, wire.seq) => return,
+            Change::PutCount(count) if may_be_folded && count.erased_through > 0 && is_row => {
+                let dot = (tag.origin, tag.seq);
+                merge.folded = Some(field.map_or(Stop::String(dot), |field| Stop::Field(field.into(), dot)));
+            }
+            Change::AddValue(..) | Change::SupersedeExpiry | Change::PutCount(_) | Change::DropCount => {}
         }
         let seed = self.keyspace.seed;
         self.touch(&key, || Some(field.map_or(Spot::String, |field| Spot::Field(field.into()))));
@@ -155,6 +163,18 @@ impl Replica {
         });
     }
 
+    /// Sweeps a counter that may have been folded, unless more rows of it may follow with the `next` part.
+    pub(crate) fn sweep_folded(&mut self, merge: &mut Merge, next: Option<&Part<'_>>) {
+        let goes_on = |stop: &Stop| match (stop, next) {
+            (_, Some(Part::Key(key))) => *key.0 == *merge.key,
+            (Stop::Field(field, _), Some(Part::Field(next, ..))) => **field == *next.0,
+            others => matches!(others, (Stop::String(_), Some(Part::String(..)))),
+        };
+        if let Some(stop) = merge.folded.take_if(|stop| !goes_on(stop)) {
+            Sweep { merge, origins: &self.origins }.remove(&mut self.keyspace, &merge.key, &stop);
+        }
+    }
+
     /// A slot of a key is about to change, or with `None` nothing but its deadline.
     fn touch(&mut self, key: &Blob, spot: impl FnOnce() -> Option<Spot>) {
         if !self.keyspace.watches.is_empty() {
@@ -165,7 +185,9 @@ impl Replica {
     /// A row's tag with this node's index, and whether the vector covers it; `None` when its owner is Gone, or when
     /// this node would have written it and has not: none of its operations could remove that.
     fn admit(&mut self, tag: WireTag) -> Option<(Tag, bool)> {
-        let origin = self.intern(tag.origin);
+        // A dormant origin wakes only for what is new.
+        let covering = self.origins.author(tag.origin).filter(|ix| self.origins.get(*ix).applied >= tag.seq);
+        let origin = covering.unwrap_or_else(|| self.intern(tag.origin));
         let known = self.origins.get(origin).applied >= tag.seq;
         let tag = Tag { origin, owner: tag.owner, seq: tag.seq, stamp: tag.stamp };
         let forged = origin == self.me && !known;
@@ -187,28 +209,16 @@ impl Replica {
     /// Looks again at a slice of the places where operations have added something since the sweep began.
     fn sweep_again(&mut self, merge: &mut Merge, most: usize) {
         let places = merge.again.take(most);
-        let sweep = Sweep { merge, bound: self.bound_by_index(merge), origins: &self.origins };
+        let sweep = Sweep { merge, origins: &self.origins };
         for (key, stop) in places {
             sweep.remove(&mut self.keyspace, &key, &stop);
         }
     }
 
-    /// The snapshot's vector, by this node's indices.
-    fn bound_by_index(&self, merge: &Merge) -> Vec<u64> {
-        let mut bound = vec![0; self.origins.slots()];
-        for (origin, seq) in &merge.bounds {
-            // One that is not known here has no rows here.
-            if let Some(ix) = self.origins.find(*origin) {
-                bound[ix.index()] = *seq;
-            }
-        }
-        bound
-    }
-
     /// Looks at a slice of rows and removes those that the snapshot lacks.
     fn sweep(&mut self, merge: &mut Merge, most: usize) {
         let mut swept = std::mem::take(&mut merge.swept);
-        let sweep = Sweep { merge, bound: self.bound_by_index(merge), origins: &self.origins };
+        let sweep = Sweep { merge, origins: &self.origins };
         let (mut rows, mut doomed) = (0, Vec::new());
         self.keyspace.walk(&mut swept, |key, piece| {
             if sweep.dooms(key, piece) {
@@ -238,9 +248,23 @@ impl Merge {
             seen: vec![HashSet::default(); SEEN_TABLES],
             hasher: FixedState::with_seed(seed),
             key: Blob::default(),
+            folded: None,
             swept: Cursor::Start,
             again: Again::default(),
         }
+    }
+
+    /// A merge into an empty replica that nothing else changes meanwhile, so that there is nothing to sweep.
+    pub(crate) fn first(covered: Known) -> Self {
+        Self { seen: Vec::new(), swept: Cursor::End, ..Self::new(covered, 0) }
+    }
+
+    fn is_first(&self) -> bool {
+        self.seen.is_empty()
+    }
+
+    pub(super) fn covers(&self, origin: Origin, seq: u64) -> bool {
+        self.bounds.get(&origin).is_some_and(|bound| seq <= *bound)
     }
 
     /// What the snapshot knows.
@@ -250,7 +274,7 @@ impl Merge {
 
     /// An operation was applied. What it adds may be a row that the snapshot lacks, at a place that was swept before.
     pub(crate) fn note_behind(&mut self, op: &Op<'_>, dot: (OriginIx, u64), origin: Origin, most_bytes: usize) {
-        if self.bounds.get(&origin).is_none_or(|bound| *bound < dot.1) {
+        if !self.covers(origin, dot.1) {
             return;
         }
         self.again.note(op, dot, origin);
@@ -271,6 +295,9 @@ impl Merge {
     }
 
     fn saw(&mut self, name: &RowName<'_>) {
+        if self.is_first() {
+            return;
+        }
         let hash = self.hash(&self.key, name);
         self.seen[hash as usize % SEEN_TABLES].insert(hash);
     }

@@ -9,8 +9,10 @@
 mod again;
 mod counters;
 mod exchange;
+mod folding;
 mod hashes;
 pub(crate) mod inspect;
+mod keepers;
 mod keys;
 mod lists;
 mod lookup;
@@ -28,10 +30,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use headcount_cluster::{HlcClock, Member, NodeId, Origin, WallMs};
 
+pub use self::keepers::KEEPERS_KEY;
 use self::write::EarlyErasure;
 pub(super) use self::write::{ForCall, HomedWrite};
 use crate::busiest::Busiest;
 use crate::dot::{OriginIx, Owner};
+use crate::journal::{Journal, Record};
 use crate::life::Life;
 use crate::limits::Limits;
 use crate::origin::Origins;
@@ -64,6 +68,10 @@ pub struct Replica {
     pub(super) has_logged: bool,
     /// Gathered for homes. A command writes at most one such operation.
     pub(super) homed_write: Option<HomedWrite>,
+    /// Gathered for the disk, where this node has one.
+    pub(super) journal: Option<Journal>,
+    /// Whether a file that has not been merged may know more than this replica.
+    pub(super) awaits_files: bool,
     last_session: u32,
 }
 
@@ -88,6 +96,8 @@ impl Replica {
             changes_missed: 0,
             has_logged: false,
             homed_write: None,
+            journal: None,
+            awaits_files: false,
             last_session: 0,
         }
     }
@@ -104,6 +114,12 @@ impl Replica {
         self.intern(other.origin())
     }
 
+    pub(super) fn record(&mut self, record: &Record<'_>) {
+        if let Some(journal) = &mut self.journal {
+            journal.add(record);
+        }
+    }
+
     /// This node's origin.
     pub fn origin(&self) -> Origin {
         self.origins.name(self.me)
@@ -112,6 +128,16 @@ impl Replica {
     /// This node's name, for the log; empty for one that will never have peers.
     pub(crate) fn name(&self) -> &str {
         self.node.as_ref().map_or("", NodeId::whole)
+    }
+
+    /// What keys and rows take, as the node accounts for them.
+    pub fn memory_bytes(&self) -> usize {
+        self.keyspace.ledger.bytes()
+    }
+
+    /// Whether the node has ended, or is about to.
+    pub fn is_closed(&self) -> bool {
+        self.closed
     }
 
     /// The caps in force.

@@ -46,9 +46,9 @@ impl Observed {
         if origin == self.me {
             return;
         }
-        match self.dots.iter_mut().find(|(known, _)| *known == origin) {
-            Some((_, known)) => *known = seq.max(*known),
-            None => self.dots.push((origin, seq)),
+        match self.dots.binary_search_by_key(&origin, |(known, _)| *known) {
+            Ok(at) => self.dots[at].1 = seq.max(self.dots[at].1),
+            Err(at) => self.dots.insert(at, (origin, seq)),
         }
     }
 

@@ -6,6 +6,7 @@ use super::Replica;
 use super::observe::Observed;
 use crate::blob::Blob;
 use crate::dot::{OriginIx, Owner};
+use crate::journal::Record;
 use crate::op::{Action, Step};
 use crate::raw::{Raw, Several};
 use crate::store::authors::Standing;
@@ -17,6 +18,7 @@ impl Replica {
     pub(crate) fn doom(&mut self, ix: OriginIx, now: WallMs) {
         self.change_standing(ix, Standing::Gone, now);
         self.doomed.push_back(ix);
+        self.record(&Record::Gone(self.origins.name(ix)));
     }
 
     /// Drops rows of the Gone: about `budget` of them.
@@ -41,6 +43,7 @@ impl Replica {
     /// only to go.
     pub(crate) fn reincarnate(&mut self, new: Origin, now: WallMs) {
         let old = std::mem::replace(&mut self.me, self.origins.intern_own(new, self.life.age()));
+        self.record(&Record::Began(new));
         let owners = if self.closed { Vec::new() } else { self.keyspace.ledger.owners(old) };
         for owner in owners {
             for (key, slot) in self.keyspace.ledger.places(old, owner) {

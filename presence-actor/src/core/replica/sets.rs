@@ -44,6 +44,7 @@ impl Replica {
             [one] => usize::from(is_new(one)),
             several => several.iter().filter(|member| is_new(member)).collect::<BTreeSet<_>>().len(),
         };
+        self.fold_members(key, members, now);
         // A member that is there already is written all the same: the addition must win over a removal elsewhere
         // that has not seen it.
         let members = Several(members.iter().map(|member| Raw(member)).collect());

@@ -20,8 +20,6 @@ use crate::store::walk::{Piece, Stop};
 #[derive(Debug)]
 pub(super) struct Sweep<'a> {
     pub(super) merge: &'a Merge,
-    /// The snapshot's vector, by this node's indices.
-    pub(super) bound: Vec<u64>,
     pub(super) origins: &'a Origins,
 }
 
@@ -103,7 +101,7 @@ impl Sweep<'_> {
     }
 
     fn covers(&self, tag: &Tag) -> bool {
-        tag.seq <= self.bound[tag.origin.index()]
+        self.merge.covers(self.origins.name(tag.origin), tag.seq)
     }
 
     fn origin(&self, tag: &Tag) -> u64 {

@@ -71,9 +71,7 @@ impl Replica {
         let erase = self.resolve(self.me, seq, &op.action);
         self.keyspace.apply(&op, &erase, Effect::Whole, &self.origins);
         if erase.dots.iter().any(|(origin, seq)| self.origins.get(*origin).applied < *seq) {
-            let mut bytes = Vec::new();
-            codec::append(&op, &mut bytes);
-            self.early_erasures.push(EarlyErasure { author: self.me, seq, op: bytes.into() });
+            self.repeat_later(self.me, seq, &op);
         }
         self.announce(Dot { origin: self.origin(), seq }, &op, now);
     }
@@ -84,7 +82,17 @@ impl Replica {
         let erase = self.resolve(author, seq, &op.action);
         self.keyspace.apply(op, &erase, Effect::Whole, &self.origins);
         self.origins.advance(author, seq).log.append(seq, self.life.round(), |bytes| bytes.extend_from_slice(raw));
+        if let Some(journal) = &mut self.journal {
+            journal.add_op(self.origins.name(author), seq, |bytes| bytes.extend_from_slice(raw));
+        }
         self.announce(Dot { origin: self.origins.name(author), seq }, op, now);
+    }
+
+    /// Remembers an operation that has erased what the vector does not cover yet.
+    pub(crate) fn repeat_later(&mut self, author: OriginIx, seq: u64, op: &Op<'_>) {
+        let mut bytes = Vec::new();
+        codec::append(op, &mut bytes);
+        self.early_erasures.push(EarlyErasure { author, seq, op: bytes.into() });
     }
 
     /// Tells watchers of an operation that was applied, and gathers what homes must hear of it.
@@ -98,17 +106,24 @@ impl Replica {
 
     /// Whether all that an operation observed has been applied here.
     pub(crate) fn depends_on_nothing_missing(&self, op: &Op<'_>) -> bool {
-        op.action.seen().is_none_or(|seen| seen.dots.iter().all(|(origin, seq)| self.origins.applied(*origin) >= *seq))
+        op.action.seen().is_none_or(|seen| seen.needs().all(|(origin, seq)| self.origins.applied(origin) >= seq))
     }
 
-    /// Takes the next number for an operation of this node, and keeps what `encode` writes of it when there are peers.
+    /// Takes the next number for an operation of this node, and keeps what `encode` writes of it for peers and disk.
     pub(super) fn number(&mut self, encode: impl FnOnce(&mut Vec<u8>)) -> u64 {
         let seq = self.written() + 1;
         let me = self.origins.advance(self.me, seq);
-        if !self.others.is_empty() {
+        let has_peers = !self.others.is_empty();
+        if let Some(journal) = &mut self.journal {
+            let op = journal.add_op(me.origin, seq, encode);
+            if has_peers {
+                me.log.append(seq, self.life.round(), |bytes| bytes.extend_from_slice(op));
+            }
+        } else if has_peers {
             me.log.append(seq, self.life.round(), encode);
-            self.has_logged = true;
-        } else if me.log.bytes() > 0 {
+        }
+        self.has_logged |= has_peers;
+        if !has_peers && me.log.bytes() > 0 {
             me.log.clear();
         }
         self.local_ops += 1;
@@ -134,10 +149,11 @@ impl Replica {
         let mut erase = Erase { author, seq, dots: SmallVec::new(), counts: Vec::new() };
         if let Some(Seen { dots, counts }) = action.seen() {
             for (origin, seq) in dots {
-                erase.dots.extend(self.origins.find(*origin).map(|ix| (ix, *seq)));
+                erase.dots.extend(self.origins.author(*origin).map(|ix| (ix, *seq)));
             }
+            erase.dots.sort_unstable();
             for count in counts {
-                let Some(origin) = self.origins.find(count.origin) else { continue };
+                let Some(origin) = self.origins.author(count.origin) else { continue };
                 erase.counts.push(ErasedCount {
                     field: count.field.map(|field| field.0),
                     origin,

@@ -6,6 +6,7 @@ mod commands;
 mod conflicts;
 mod convergence;
 mod direct;
+mod disks;
 mod far;
 mod fleet;
 mod forgetting;

@@ -28,7 +28,7 @@ pub(super) struct World {
     pub(super) nodes: Vec<State>,
     pub(super) members: Vec<Member>,
     pub(super) now: WallMs,
-    portions: Portions,
+    pub(super) portions: Portions,
     links: BTreeMap<(usize, usize), Wire>,
 }
 

@@ -1,0 +1,39 @@
+//! The beginning of a file: a snapshot of this node, made in chunks while the node goes on.
+//!
+//! Its rows may be newer than its vector. So a file is whole only with all journals that were taken from the beginning
+//! of the checkpoint until after its end.
+
+use crate::core::State;
+use crate::core::peer::snapshot::Walk;
+use crate::journal::Record;
+use crate::raw::Raw;
+
+/// A checkpoint in the making.
+#[derive(Debug)]
+pub struct Checkpoint {
+    /// The records before the first chunk.
+    head: Vec<u8>,
+    walk: Walk,
+}
+
+impl Checkpoint {
+    /// Begins one, right after the journal was taken. `None` while the node merges a snapshot.
+    pub fn begin(state: &State) -> Option<Self> {
+        let gone = state.origins.gone().map(|(origin, _)| Record::Gone(origin));
+        let head = gone.chain([Record::Began(state.origin())]).flat_map(|record| record.encode()).collect();
+        Some(Self { head, walk: state.begin_stored_walk()? })
+    }
+
+    /// The next records; `None` after the last.
+    pub fn next_page(&mut self, state: &State) -> Option<Vec<u8>> {
+        if self.walk.is_done() {
+            return None;
+        }
+        let mut page = std::mem::take(&mut self.head);
+        page.extend(Record::Chunk(Raw(&state.next_chunk(&mut self.walk).bytes)).encode());
+        if self.walk.is_done() {
+            page.extend(Record::Snapshot(std::mem::take(&mut self.walk.known)).encode());
+        }
+        Some(page)
+    }
+}

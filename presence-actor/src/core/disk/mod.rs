@@ -1,0 +1,103 @@
+//! A node with a file, and a fleet in which some nodes have one.
+//!
+//! A node reads its file before it meets any peer. From then on it is a replica that was away for a while, and the
+//! rules of merging decide what stays. Those rules need records that nodes otherwise drop, so nodes drop none while a
+//! keeper is absent.
+//!
+//! - `checkpoint`: the beginning of a file; `restore`: reading one
+
+mod checkpoint;
+mod restore;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use headcount_cluster::{NodeId, Origin, WallMs};
+
+pub use self::checkpoint::Checkpoint;
+pub use self::restore::Restore;
+use super::State;
+use super::peer::Peer;
+use crate::journal::Journal;
+use crate::life::Age;
+use crate::limits::{DISK_PATIENCE, MAX_UNSAVED_BYTES, SPENT_HOLD};
+
+#[derive(Debug, Default)]
+pub(super) struct Disk {
+    /// When the shell last took the journal,
+    taken_at: Age,
+    /// and when it had taken what the file has.
+    saved_at: Age,
+    /// Keepers that are absent, or have come back with something that this node still lacks,
+    awaited: BTreeSet<NodeId>,
+    /// and since when there are any.
+    absent_since: Option<Age>,
+}
+
+impl State {
+    /// All that has changed since the last call.
+    pub fn take_journal(&mut self) -> Journal {
+        self.disk.taken_at = self.life.age();
+        self.replica.journal.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
+    /// All that was taken is on disk, in a file of this length.
+    pub fn handle_saved(&mut self, bytes: u64) {
+        self.disk.saved_at = self.disk.taken_at;
+        self.stats.disk_bytes = bytes;
+    }
+
+    /// The age of what the file has. Ages are those of gossip rounds, so the last round does not count.
+    pub(super) fn disk_behind(&self) -> Duration {
+        let since = self.journal.as_ref().map(|_| self.life.age().since(self.disk.saved_at));
+        since.unwrap_or_default().saturating_sub(self.limits.gossip_interval)
+    }
+
+    /// A disk that hangs must not fill the memory.
+    pub(super) fn cap_journal(&mut self) {
+        if self.life.age().since(self.disk.taken_at) > DISK_PATIENCE
+            && let Some(journal) = &mut self.replica.journal
+        {
+            journal.cap(MAX_UNSAVED_BYTES);
+        }
+    }
+
+    /// Names this node as a keeper once it is one, and notes whether others are absent.
+    pub(super) fn attend_keepers(&mut self, now: WallMs) {
+        if self.is_keeper() {
+            self.replica.enlist(now);
+        }
+        let is_behind = |peer: &&Peer| self.disk.awaited.contains(&peer.member.node) && !self.has_file_of(peer);
+        let returning = self.peers.values().filter(is_behind).map(|peer| peer.member.node.clone());
+        self.disk.awaited = returning.chain(self.absent_keepers()).collect();
+        let lacks_some = !self.disk.awaited.is_empty();
+        self.disk.absent_since = lacks_some.then(|| self.disk.absent_since.unwrap_or(self.life.age()));
+        let is_joining = (self.journal.is_some() || self.is_lasting()) && !self.readiness.is_ready();
+        let awaits = is_joining || lacks_some && self.keepers_absent_for() < SPENT_HOLD;
+        if std::mem::replace(&mut self.replica.awaits_files, awaits) && !awaits {
+            self.replica.keyspace.deadlines.recheck_overdue();
+        }
+    }
+
+    fn has_file_of(&self, peer: &Peer) -> bool {
+        match &peer.link.sync_target {
+            Some(target) => self.knows(target),
+            None => peer.is_greeted() && peer.vector.iter().all(|(origin, seq)| self.origins.applied(*origin) >= *seq),
+        }
+    }
+
+    pub(super) fn keepers_absent_for(&self) -> Duration {
+        self.disk.absent_since.map(|since| self.life.age().since(since)).unwrap_or_default()
+    }
+
+    /// A peer has said goodbye. Where this node keeps what the peer had, no node needs to wait for the peer's file.
+    pub(super) fn take_over_from(&mut self, leaver: Origin, now: WallMs) {
+        if let Some(node) = self.others.get(&leaver).filter(|_| self.is_keeper()).cloned() {
+            self.replica.strike_out(&node, now);
+        }
+    }
+
+    fn is_keeper(&self) -> bool {
+        self.journal.is_some() && self.readiness.is_ready() && !self.closed
+    }
+}

@@ -1,0 +1,123 @@
+//! Reading a file: its records are applied in their order, before the node has an origin or a peer.
+//!
+//! The result is the whole replica, with the rows that other nodes own: the vector covers those, so their absence would
+//! mean that they were removed. They stay hidden unless their owner turns out to live. The origins under which the
+//! file was written are Gone. Promises and votes are not stored.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use headcount_cluster::codec::{self, CodecError};
+use headcount_cluster::{GoneReason, Member, NodeId, Origin, WallMs};
+
+use crate::core::State;
+use crate::journal::{Journal, Record};
+use crate::limits::Limits;
+use crate::op::Action;
+use crate::stats::Stats;
+use crate::store::authors::Standing;
+use crate::wire;
+
+/// A node that reads its file.
+#[derive(Debug)]
+pub struct Restore {
+    state: State,
+    now: WallMs,
+    /// The origin that wrote the records.
+    writer: Option<Origin>,
+    /// The next operation.
+    next: Option<(Origin, u64)>,
+    /// Of a snapshot that has not ended yet.
+    chunks: VecDeque<Bytes>,
+    /// How far each caller has heard its answers. Noted once, because each note looks at all answers of the caller.
+    settled: BTreeMap<Origin, u64>,
+}
+
+impl Restore {
+    /// Nothing is read yet. The arguments are those of [`State::clustered`].
+    pub fn new(node: NodeId, limits: Limits, now: WallMs, seed: u64) -> Self {
+        let mut state = State::with_origin(Origin(0), Some(node), limits, now, seed);
+        state.replica.keyspace.keep_spent = true;
+        Self { state, now, writer: None, next: None, chunks: VecDeque::new(), settled: BTreeMap::new() }
+    }
+
+    /// Applies some whole records.
+    ///
+    /// # Errors
+    /// [`CodecError`] for what no node has written.
+    pub fn read(&mut self, records: &Bytes) -> Result<(), CodecError> {
+        let mut rest = &records[..];
+        while !rest.is_empty() {
+            match codec::take(&mut rest)? {
+                Record::Op => self.apply(&mut rest)?,
+                Record::Stream(origin, seq) => self.next = Some((origin, seq)),
+                Record::Chunk(chunk) => self.chunks.push_back(records.slice_ref(chunk.0)),
+                Record::Snapshot(covered) => {
+                    covered.iter().try_for_each(|(_, seq)| wire::believable(seq))?;
+                    self.state.merge_stored(std::mem::take(&mut self.chunks), covered, self.now);
+                    self.state.replica.drop_doomed(usize::MAX);
+                }
+                Record::Began(origin) => self.succeed(origin),
+                Record::Gone(origin) => self.give_up(origin),
+                Record::Forgot(origin) => self.state.forget_as_told(&[(origin, self.state.origins.applied(origin))]),
+            }
+        }
+        self.state.replica.repeat_erasures();
+        Ok(())
+    }
+
+    /// The node goes on as this member, and keeps a journal.
+    pub fn finish(mut self, me: &Member) -> State {
+        self.succeed(me.origin());
+        let mut state = self.state;
+        let replica = &mut state.replica;
+        let nobody = std::mem::replace(&mut replica.me, replica.origins.intern_own(me.origin(), replica.life.age()));
+        replica.origins.set_standing(nobody, Standing::Gone);
+        replica.origins.forget(nobody);
+        replica.journal = Some(Journal::default());
+        replica.record(&Record::Began(me.origin()));
+        for (caller, through) in self.settled {
+            state.note_settled(caller, through);
+        }
+        state.release_dormant();
+        state.attend_keepers(self.now);
+        state.events.clear();
+        state.stats = Stats::default();
+        state
+    }
+
+    fn apply(&mut self, rest: &mut &[u8]) -> Result<(), CodecError> {
+        let before = *rest;
+        let op = wire::decode_op(rest)?;
+        let follows = |(origin, seq): &(Origin, u64)| *seq <= self.state.origins.applied(*origin) + 1;
+        let (origin, seq) = self.next.filter(follows).ok_or_else(|| CodecError::malformed("operations are missing"))?;
+        self.next = Some((origin, seq + 1));
+        // A snapshot stands where its merge began, so it may cover operations that came during the merge.
+        if seq > self.state.origins.applied(origin) {
+            let (state, raw) = (&mut self.state, &before[..before.len() - rest.len()]);
+            let author = state.replica.intern(origin);
+            state.replica.apply(author, seq, &op, raw, self.now);
+            state.note_homed_write();
+            if let Action::Settled { through } = op.action {
+                self.settled.insert(origin, through);
+            }
+            if !state.depends_on_nothing_missing(&op) {
+                state.replica.repeat_later(author, seq, &op);
+            }
+        }
+        Ok(())
+    }
+
+    fn succeed(&mut self, writer: Origin) {
+        // The last writer has ended in the middle of a snapshot.
+        self.chunks.clear();
+        if let Some(former) = self.writer.replace(writer).filter(|former| *former != writer) {
+            self.give_up(former);
+        }
+    }
+
+    fn give_up(&mut self, origin: Origin) {
+        self.state.give_up(origin, GoneReason::Reported, self.now);
+        self.state.replica.drop_doomed(usize::MAX);
+    }
+}

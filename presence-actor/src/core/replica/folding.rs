@@ -1,0 +1,105 @@
+//! Folding: how a counter, or a member of a set, does not gain a row with every restart.
+//!
+//! Before a node adds its first row there, it folds the rows of dormant origins into the latest of them. A fold is an
+//! ordinary removal: it erases the others whole, and of the latest a *negative* amount, their sum. It writes no row. So
+//! a concurrent `DEL` or `SET`, which has seen all dormant rows, leaves nothing, and released nodes apply it too.
+//!
+//! Two nodes may fold at once. Each folds the earliest rows up to some point, so one fold contains the other, and both
+//! orders end alike. `docs/internals/disk.md` has the reasons for each condition.
+
+use headcount_cluster::WallMs;
+
+use super::Replica;
+use super::observe::Observed;
+use crate::dot::Tag;
+use crate::op::{Action, Seen, SeenCount};
+use crate::raw::{Raw, Several};
+use crate::store::authors::Standing;
+use crate::store::register::{Contribution, Register, rank};
+
+/// Contributions in one fold. Each repeats the name of its field, and an operation must fit into a frame.
+const MOST_FOLDED: usize = 32;
+
+impl Replica {
+    fn may_fold(&self) -> bool {
+        self.origins.any_dormant() && !self.awaits_files
+    }
+
+    /// Removes all rows of dormant origins from members, but the latest of each.
+    pub(super) fn fold_members(&mut self, key: &[u8], members: &[&[u8]], now: WallMs) {
+        if !self.may_fold() {
+            return;
+        }
+        for member in members {
+            let tags = self.keyspace.keys.get(key).and_then(|entry| entry.set()?.rows.get(member));
+            // A removal takes all rows of its author.
+            let Some(tags) = tags.filter(|tags| tags.iter().all(|tag| tag.origin != self.me)) else { continue };
+            let dormant = || tags.iter().filter(|tag| self.origins.is_dormant(tag.origin));
+            let latest = dormant().max_by_key(|tag| rank(tag, &self.origins));
+            let mut observed = Observed::nothing(self.me);
+            dormant().filter(|tag| Some(*tag) != latest).for_each(|tag| observed.note(tag));
+            let seen = observed.seen(&self.origins);
+            if !seen.dots.is_empty() {
+                let members = Several([Raw(member)].as_slice().into());
+                self.commit(now, Action::Srem { key: Raw(key), members, seen });
+            }
+        }
+    }
+
+    /// Folds the contributions of dormant origins to a string or a field.
+    pub(super) fn fold_counter(&mut self, key: &[u8], field: Option<&[u8]>, now: WallMs) {
+        while self.may_fold()
+            && let Some(seen) = self.next_fold(key, field)
+        {
+            let action = match field {
+                None => Action::Del { key: Raw(key), seen },
+                Some(field) => Action::Hdel { key: Raw(key), fields: Several([Raw(field)].as_slice().into()), seen },
+            };
+            self.commit(now, action);
+        }
+    }
+
+    fn next_fold<'a>(&self, key: &[u8], field: Option<&'a [u8]>) -> Option<Seen<'a>> {
+        let entry = self.keyspace.keys.get(key)?;
+        // A removal takes all rows of its author, and a `Del` reaches beyond the string.
+        let register = entry.register(field).filter(|it| it.rows.iter().all(|row| row.tag.origin != self.me))?;
+        if field.is_none() && (entry.is_mixed() || !entry.expiry().is_empty()) {
+            return None;
+        }
+        let rows = self.foldable(register);
+        // A partial erasure must be later than the last, and earlier than the last step.
+        let last = rows.iter().rposition(|(tag, count)| count.erased_through + 1 < tag.seq).filter(|last| *last > 0)?;
+        let (folded, target) = (&rows[..last], rows[last]);
+        let amount = |count: &Contribution| i128::from(count.total) - i128::from(count.erased);
+        let sum: i128 = folded.iter().map(|(_, count)| amount(count)).sum();
+        let erased = i64::try_from(i128::from(target.1.erased) - sum).ok()?;
+
+        let erasure = |(tag, count): (&Tag, &Contribution), seq, total| {
+            let origin = self.origins.name(tag.origin);
+            SeenCount { field: field.map(Raw), origin, owner: tag.owner, epoch: count.epoch, seq, total }
+        };
+        let mut counts: Vec<_> = folded.iter().map(|row| erasure(*row, row.0.seq, row.1.total)).collect();
+        let dots = counts.iter().map(|count| (count.origin, count.seq)).collect();
+        counts.push(erasure(target, target.1.erased_through + 1, erased));
+        // These erase nothing. They make peers wait for the folds that this one builds on.
+        let recent = contributions(register).filter(|(tag, _)| !self.origins.is_dormant(tag.origin));
+        counts.extend(recent.map(|row| SeenCount { field: None, ..erasure(row, 0, 0) }));
+        Some(Seen { dots, counts })
+    }
+
+    /// The earliest contributions of dormant origins, up to the first that may be dormant elsewhere and is not here.
+    fn foldable<'a>(&self, register: &'a Register) -> Vec<(&'a Tag, &'a Contribution)> {
+        // No removal can take a contribution and leave the value that its origin wrote before.
+        let values = register.rows.iter().filter(|row| row.contribution().is_none());
+        let setters: Vec<_> = values.map(|row| row.tag.origin).collect();
+        let takes_part =
+            |tag: &Tag| self.origins.standing(tag.origin) != Standing::Up && !setters.contains(&tag.origin);
+        let mut rows: Vec<_> = contributions(register).filter(|(tag, _)| takes_part(tag)).collect();
+        rows.sort_unstable_by_key(|(tag, _)| rank(tag, &self.origins));
+        rows.into_iter().take_while(|(tag, _)| self.origins.is_dormant(tag.origin)).take(MOST_FOLDED).collect()
+    }
+}
+
+fn contributions(register: &Register) -> impl Iterator<Item = (&Tag, &Contribution)> {
+    register.rows.iter().filter_map(|row| Some((&row.tag, row.contribution()?)))
+}

@@ -1,0 +1,6 @@
+//! Nodes with files.
+
+mod fleet;
+mod random;
+mod restarts;
+mod returning;

@@ -1,0 +1,117 @@
+//! What a node keeps on disk: every change of its replica, as records in the order in which they happened.
+//!
+//! A file begins with a snapshot, and later ones of peers stand between the operations. So a node reads its file as it
+//! hears a peer, and rows keep their dots. Checksums and files are left to the shell.
+//!
+//! This is a stored format, with [`Op`](crate::op::Op) and [`Part`](crate::wire::Part): append variants, never reorder
+//! them, and raise the version of the file with each.
+
+use bytes::Bytes;
+use headcount_cluster::{Origin, codec};
+use serde::{Deserialize, Serialize};
+
+use crate::raw::Raw;
+use crate::wire::Known;
+
+/// Bytes after which a page is closed, so that no write waits for a large buffer to grow.
+const PAGE_BYTES: usize = 60 * 1024;
+
+/// [`Record::Op`] as it is encoded.
+const OP: u8 = 0;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum Record<'a> {
+    /// The next operation of the stream that was named last; its encoding follows.
+    Op,
+    /// The operations that follow are of this origin, from this number on.
+    Stream(Origin, u64),
+    /// A chunk of a snapshot.
+    Chunk(#[serde(borrow)] Raw<'a>),
+    /// The chunks right before this are a whole snapshot, which covers so much.
+    Snapshot(Known),
+    /// The node writes under this origin from here on.
+    Began(Origin),
+    Gone(Origin),
+    Forgot(Origin),
+}
+
+impl Record<'_> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        codec::append(self, &mut bytes);
+        bytes
+    }
+}
+
+/// Records that wait for the disk.
+#[derive(Debug, Default)]
+pub struct Journal {
+    closed: Vec<Page>,
+    open: Vec<u8>,
+    /// The operation that needs no [`Record::Stream`].
+    next: Option<(Origin, u64)>,
+    has_gap: bool,
+}
+
+#[derive(Debug)]
+enum Page {
+    Records(Vec<u8>),
+    /// Copied only when the lock of the state is free.
+    Chunk(Bytes),
+}
+
+impl Journal {
+    /// Adds the operation that `encode` writes, and returns its bytes.
+    pub(crate) fn add_op(&mut self, origin: Origin, seq: u64, encode: impl FnOnce(&mut Vec<u8>)) -> &[u8] {
+        if self.open.len() >= PAGE_BYTES {
+            self.close_page();
+            self.open.reserve(PAGE_BYTES.next_power_of_two());
+        }
+        if self.next.replace((origin, seq + 1)) != Some((origin, seq)) {
+            self.add(&Record::Stream(origin, seq));
+        }
+        self.open.push(OP);
+        let start = self.open.len();
+        encode(&mut self.open);
+        &self.open[start..]
+    }
+
+    pub(crate) fn add(&mut self, record: &Record<'_>) {
+        codec::append(record, &mut self.open);
+    }
+
+    pub(crate) fn add_snapshot(&mut self, chunks: impl Iterator<Item = Bytes>, covered: Known) {
+        self.close_page();
+        self.closed.extend(chunks.map(Page::Chunk));
+        self.add(&Record::Snapshot(covered));
+    }
+
+    fn close_page(&mut self) {
+        self.closed.push(Page::Records(std::mem::take(&mut self.open)));
+    }
+
+    /// Drops all records when they take more than `most` bytes.
+    pub(crate) fn cap(&mut self, most: usize) {
+        let bytes = self.closed.iter().map(|page| match page {
+            Page::Records(records) => records.len(),
+            Page::Chunk(chunk) => chunk.len(),
+        });
+        if bytes.sum::<usize>() > most {
+            *self = Self { has_gap: true, ..Self::default() };
+        }
+    }
+
+    /// Whether records before these were dropped, so that only a new checkpoint can follow what the disk has.
+    pub fn has_gap(&self) -> bool {
+        self.has_gap
+    }
+
+    /// The records, some whole ones at a time.
+    pub fn into_pages(mut self) -> impl Iterator<Item = Vec<u8>> {
+        self.close_page();
+        self.closed.into_iter().map(|page| match page {
+            Page::Records(records) => records,
+            Page::Chunk(chunk) => Record::Chunk(Raw(&chunk)).encode(),
+        })
+    }
+}
