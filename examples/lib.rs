@@ -33,6 +33,7 @@ mod manual {
         Requests: "../docs/requests.md",
         Recipes: "../docs/recipes.md",
         Guarantees: "../docs/guarantees.md",
+        Disk: "../docs/disk.md",
         Configuration: "../docs/configuration.md",
         Redis: "../docs/redis.md",
         SocketIo: "../docs/socketio.md",

@@ -53,14 +53,25 @@ impl Cluster {
     /// # Panics
     /// Outside of a tokio `LocalSet`, as `spawn_local` does.
     pub async fn start(
-        mut config: ClusterConfig,
+        config: ClusterConfig,
         world: World,
     ) -> Result<(Self, mpsc::Receiver<ClusterEvent>), StartError> {
+        Self::join(Self::bind(config, world).await?).await
+    }
+
+    /// The first half of [`start`](Self::start), for a caller that needs the node's name before peers hear of it.
+    pub async fn bind(mut config: ClusterConfig, world: World) -> Result<Bound, StartError> {
         config.validate()?;
         let world = world.sealed(config.keyring.as_ref(), &config.cluster);
         let (listener, datagrams) = bind(&config, &world).await?;
         let bound = listener.local_addr().map_err(|source| StartError::bind("TCP", config.listen, source))?;
         config.settle(bound);
+        Ok(Bound { config, world, sockets: (listener, datagrams) })
+    }
+
+    /// The second half of [`start`](Self::start).
+    pub async fn join(bound: Bound) -> Result<(Self, mpsc::Receiver<ClusterEvent>), StartError> {
+        let Bound { config, world, sockets: (listener, datagrams) } = bound;
         let (events, receiver) = EventGate::new();
         let (tell, started) = oneshot::channel();
         // From here on an early return drops the cluster, and with it every task.
@@ -169,6 +180,20 @@ impl Drop for Cluster {
 impl fmt::Debug for Cluster {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.hub.fmt(f)
+    }
+}
+
+/// A node that has its port, and answers nothing yet.
+pub struct Bound {
+    /// With the node's name and address as they follow from the port.
+    pub config: ClusterConfig,
+    world: World,
+    sockets: Sockets,
+}
+
+impl fmt::Debug for Bound {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Bound").field("node", &self.config.node).finish_non_exhaustive()
     }
 }
 

@@ -40,7 +40,7 @@ spec:
       terminationGracePeriodSeconds: 30
       # Otherwise a service named headcount would set variables that a node takes for misspelt settings.
       enableServiceLinks: false
-      # The data lives as long as one pod does.
+      # A host that fails takes one pod with it.
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -48,7 +48,7 @@ spec:
           labelSelector:
             matchLabels:
               app: headcount
-      # The group that may read the keys.
+      # The group that may read the keys and write the data.
       securityContext:
         fsGroup: 7946
       containers:
@@ -62,6 +62,7 @@ spec:
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
             # An update stops at the first pod that cannot reach the others.
             - { name: HEADCOUNT_FLEET_SIZE, value: "3" }
+            - { name: HEADCOUNT_DATA_DIR, value: /var/lib/headcount }
             # In a pod with an IPv6 address, 0.0.0.0 stands for [::].
             - { name: HEADCOUNT_LISTEN, value: "0.0.0.0:7946" }
             - { name: HEADCOUNT_ADVERTISE, value: "$(POD_IP)" }
@@ -77,6 +78,11 @@ spec:
           # Each pod holds all data: ask for more than `headcount_memory_bytes` shows.
           resources:
             requests: { cpu: 250m, memory: 512Mi }
+          # A node answers once it has read its file.
+          startupProbe:
+            httpGet: { path: /health, port: http }
+            periodSeconds: 2
+            failureThreshold: 150
           readinessProbe:
             httpGet: { path: /ready, port: http }
             periodSeconds: 2
@@ -86,6 +92,7 @@ spec:
             failureThreshold: 6
           volumeMounts:
             - { name: secret, mountPath: /etc/headcount, readOnly: true }
+            - { name: data, mountPath: /var/lib/headcount }
       volumes:
         - name: secret
           secret:
@@ -93,6 +100,14 @@ spec:
             defaultMode: 0440
             items:
               - { key: keys, path: keys }
+  # Three times the data, or more.
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: { storage: 2Gi }
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -86,5 +86,10 @@ pub(crate) fn of(NodeStats { presence, cluster }: &NodeStats) -> Vec<Count> {
             "Datagrams that no key of the cluster has opened.",
         refused_no_key = cluster.refused.no_key => headcount_refused_without_key_total
             "Connections of processes without a key of the cluster, or with another.",
+        disk_bytes = presence.disk_bytes => headcount_disk_bytes "The length of this node's file in data_dir.",
+        disk_behind_seconds = presence.disk_behind_seconds => headcount_disk_behind_seconds
+            "The time since this node's file was last up to date.",
+        disks_absent = presence.disks_absent => headcount_disks_absent
+            "Nodes with a data_dir that ended without handing their data over, and have not come back.",
     }
 }

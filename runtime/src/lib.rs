@@ -120,6 +120,7 @@
 //! - `clients`: how processes that are no nodes ask a node for something
 //! - `backend`: other places to keep the data: `RedisPresence`
 //! - [`config`]: settings from a file, the environment and flags
+//! - `disk`: a node's file in `data_dir`
 //! - `rooms`: [`Rooms`], the sockets of all nodes by rooms, and [`Emitter`], which reaches them from outside
 //! - `socketio`: `HeadcountAdapter`, for servers of the crate `socketioxide`
 //! - [`node`]: [`Node`] and its builder; `backend/redis/node.rs`: the same over a Redis
@@ -139,6 +140,8 @@ pub mod config;
 #[doc(hidden)] // for the program
 pub mod console;
 mod counts;
+#[doc(hidden)] // for the simulations
+pub mod disk;
 #[cfg(any(feature = "http", feature = "metrics"))]
 mod figures;
 #[cfg(feature = "http")]
@@ -162,6 +165,8 @@ pub use config::{Config, ConfigError};
 #[doc(inline)]
 pub use console::remote::RemoteConsole;
 #[doc(inline)]
+pub use disk::DiskError;
+#[doc(inline)]
 pub use headcount_cluster::{
     ClusterStats, GoneReason, Incarnation, Key, KeyError, KeyMode, Member, MemberDetails, MemberState, NodeId, Origin,
 };
@@ -176,7 +181,7 @@ pub use http::LastWarnings;
 pub use names::Names;
 pub use node::{
     ClusterPresence, LeaveReport, MemberEvent, Members, Node, NodeBuilder, NodeError, NodeStats, Ready, ReadyBy,
-    StopReason,
+    SaveError, StopReason,
 };
 pub use requests::{Asked, Replies, RequestError, Requests, ServeError, Serving};
 pub use rooms::{

@@ -90,6 +90,8 @@ fn play(plan: &Plan, world: Where) -> History {
         Where::Core => play::play(plan, &mut CoreWorld::of(plan)),
         Where::Full => Simulation::of_plan(plan)
             .configure(|config| config.keys.extend(key(plan)))
+            // What holds without disks has to hold with them.
+            .configure(|config| config.data_dir = (plan.seed % 3 == 2).then(|| "data".into()))
             .run(|world| play::play(plan, world)),
     }
 }

@@ -13,6 +13,7 @@ export interface Native {
   ready(node: number, call: number): void;
   members(node: number): string;
   stats(node: number): string;
+  save(node: number, nodes: number, milliseconds: number, call: number): void;
   leave(node: number, call: number): void;
   kill(node: number): void;
 

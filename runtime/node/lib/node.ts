@@ -180,6 +180,17 @@ export class Node extends EventEmitter<NodeEvents> {
   }
 
   /**
+   * Resolves when so many nodes have on disk all that this node has now. One node means this one, where it has a
+   * `dataDir`. Rejects with `NOTSAVED`, at the latest after so many milliseconds.
+   */
+  async save(nodes = 1, within = WITHIN): Promise<void> {
+    if (!Number.isInteger(nodes) || nodes < 1) throw failure("BADOPTION", `save takes a number of nodes, 1 or more, not ${String(nodes)}`);
+    const call = nextAddress();
+    native.save(this.#number, nodes, within, call);
+    await this.#mail.answer(call);
+  }
+
+  /**
    * Says goodbye to the cluster, so that what this node owned is gone everywhere at once. Resolves with how it went, in
    * words; also when the node has ended before.
    */

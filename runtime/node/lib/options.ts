@@ -36,6 +36,8 @@ export interface NodeOptions {
   requireJoin?: boolean;
   /** How many nodes belong together. `ready()` waits until more than half of them have met. */
   fleetSize?: number;
+  /** Keeps the data on disk, in a folder with the node's name below this directory. */
+  dataDir?: string;
   gossipInterval?: Time;
   detectionTime?: Time;
   grace?: Time;

@@ -1,6 +1,7 @@
 //! What JavaScript passes and gets: text, numbers, bytes, and lists of them.
 
 use std::ops::Deref;
+use std::time::Duration;
 
 use bytes::Bytes;
 use headcount::Error;
@@ -173,4 +174,9 @@ pub(crate) fn failure(error: &Error) -> Failure {
 /// The node has left, or was never there.
 pub(crate) fn closed(words: impl ToString) -> Failure {
     Failure::new("CLOSED".to_owned(), words.to_string())
+}
+
+/// A deadline. A negative number, and `NaN`, are no time.
+pub(crate) fn within(milliseconds: f64) -> Duration {
+    Duration::try_from_secs_f64((milliseconds / 1000.0).clamp(0.0, 1e9)).unwrap_or_default()
 }

@@ -1,7 +1,6 @@
 //! Presences by the numbers that JavaScript has for them. Each thread of JavaScript has its own.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use headcount::{Ack, ClusterPresence, Presence as _};
 use napi_derive::napi;
@@ -68,7 +67,7 @@ pub fn acknowledged(number: u32, nodes: i32, milliseconds: f64) -> Result<u32, F
         ..0 => Ack::Majority,
         count => Ack::Peers(count as usize),
     };
-    let within = Duration::from_secs_f64((milliseconds / 1000.0).clamp(0.0, 1e9));
+    let within = crate::data::within(milliseconds);
     let made =
         with(number, |handle| Ok(Handle { presence: handle.presence.acknowledged(ack, within), ..handle.clone() }))?;
     Ok(add(made))

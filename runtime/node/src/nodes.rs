@@ -3,13 +3,13 @@
 use std::sync::{Arc, OnceLock};
 
 use headcount::config::Layers;
-use headcount::{Config, Member, MemberState, Node, NodeBuilder};
+use headcount::{Config, Member, MemberState, Node, NodeBuilder, SaveError};
 use napi_derive::napi;
 use serde_json::{Value, json};
 use tokio::task::AbortHandle;
 
 use crate::RUNTIME;
-use crate::data::{Failure, Piece, closed};
+use crate::data::{Failure, Piece, closed, within};
 use crate::handles::{self, Handle};
 use crate::mail::{Address, Mail, News, Wake};
 use crate::table::{Table, empty};
@@ -131,6 +131,18 @@ pub fn ready(number: u32, call: Address) -> Result<(), Failure> {
         let answer = ready.await.map_err(closed);
         drop(node);
         mail.answer(call, answer);
+    });
+    Ok(())
+}
+
+/// The answer comes when so many nodes have on disk what this one has now.
+#[napi]
+pub fn save(number: u32, nodes: u32, milliseconds: f64, call: Address) -> Result<(), Failure> {
+    let (node, mail) = open(number)?;
+    RUNTIME.spawn(async move {
+        let saved = node.save(nodes as usize, within(milliseconds)).await;
+        let failure = |error: SaveError| Failure::new("NOTSAVED".to_owned(), error.to_string());
+        mail.answer(call, saved.map(|()| Piece::Text(String::new())).map_err(failure));
     });
     Ok(())
 }

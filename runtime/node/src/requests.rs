@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::panic::resume_unwind;
-use std::time::Duration;
 
 use bytes::Bytes;
 use headcount::{Asked, RequestError, ServeError};
@@ -10,6 +9,7 @@ use napi_derive::napi;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use crate::data::within;
 use crate::data::{Data, Failure, Piece, closed};
 use crate::mail::{Address, News};
 use crate::nodes;
@@ -81,10 +81,6 @@ pub fn reply(number: u32, value: Option<Data>) {
         // The asking node may have given up.
         let _ = owed.send(value.into());
     }
-}
-
-fn within(milliseconds: f64) -> Duration {
-    Duration::from_secs_f64((milliseconds / 1000.0).clamp(0.0, 1e9))
 }
 
 /// Asks a node.

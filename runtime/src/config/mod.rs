@@ -18,6 +18,7 @@ mod source;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv6Addr, SocketAddr};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -83,6 +84,8 @@ pub struct Config {
     /// How many nodes belong together, at most 500: a node is ready once more than half of them have met. It may differ
     /// between nodes while a fleet grows or shrinks. Default 0: a node waits for no number of others.
     pub fleet_size: usize,
+    /// Where the node keeps the data on disk, in a folder with its name. Default: none, so all data is in memory only.
+    pub data_dir: Option<PathBuf>,
     /// Time between gossip rounds, 50 ms to 5 s; the same on all nodes. Default 200 ms.
     pub gossip_interval: Duration,
     /// A silent node is Down, and its owned rows hidden, after about this time: 2 to 100 gossip intervals. Default 3 s.
@@ -119,6 +122,7 @@ impl Default for Config {
             join_timeout: Duration::from_secs(10),
             require_join: false,
             fleet_size: 0,
+            data_dir: None,
             gossip_interval: Duration::from_millis(200),
             detection_time: Duration::from_secs(3),
             grace: DEFAULT_GRACE,
@@ -141,6 +145,7 @@ impl Config {
         let (listen, spare_ports) = self.local_range("listen", &self.listen)?;
         let advertise = self.advertised(listen, spare_ports)?;
         self.http_addrs()?;
+        self.check_data_dir(listen)?;
         let mut cluster = ClusterConfig::new(self.node_id(advertise)?, listen);
         // A port that is not known yet is in no default name either.
         cluster.is_named_by_port = spare_ports > 0 || self.name.is_none() && advertise.port() == 0;
@@ -212,6 +217,24 @@ impl Config {
             ));
         }
         Ok(ports::each(addr, spare_ports).collect())
+    }
+
+    /// A node finds its folder by its name.
+    fn check_data_dir(&self, listen: SocketAddr) -> Result<(), ConfigError> {
+        let Some(directory) = &self.data_dir else { return Ok(()) };
+        let (given, allowed) = match self.name.as_deref() {
+            _ if directory.as_os_str().is_empty() => ("empty", "a directory"),
+            _ if directory.starts_with("~") => {
+                ("a path that begins with ~, which only a shell replaces", "a whole path")
+            }
+            Some("." | "..") => ("set, while `name` is only dots", "set together with a `name` that a folder can have"),
+            None if listen.port() == 0 => (
+                "set, while the node has another name at each start",
+                "set together with `name`, or with a port in `listen`",
+            ),
+            Some(_) | None => return Ok(()),
+        };
+        Err(ConfigError::bad_value("data_dir", given, allowed))
     }
 
     fn keyring(&self) -> Result<Option<Arc<Keyring>>, ConfigError> {
@@ -298,6 +321,7 @@ impl Config {
             ("join_timeout", self.join_timeout != idle.join_timeout),
             ("require_join", self.require_join != idle.require_join),
             ("fleet_size", self.fleet_size != idle.fleet_size),
+            ("data_dir", self.data_dir != idle.data_dir),
             ("gossip_interval", self.gossip_interval != idle.gossip_interval),
             ("detection_time", self.detection_time != idle.detection_time),
             ("grace", self.grace != idle.grace),

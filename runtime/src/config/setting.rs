@@ -4,6 +4,7 @@
 //! in capitals with `_` for the dot. A new setting is one line here and one field there. Ranges that the cluster layer
 //! checks itself are not repeated.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use headcount_cluster::limits::MAX_INCARNATIONS;
@@ -41,6 +42,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     Setting { key: "join_timeout", slot: Slot::Time(|c| &mut c.join_timeout, None) },
     Setting { key: "require_join", slot: Slot::Switch(|c| &mut c.require_join) },
     Setting { key: "fleet_size", slot: Slot::Count(|c| &mut c.fleet_size, (0, MAX_INCARNATIONS)) },
+    Setting { key: "data_dir", slot: Slot::Path(|c| &mut c.data_dir) },
     Setting { key: "gossip_interval", slot: Slot::Time(|c| &mut c.gossip_interval, None) },
     Setting { key: "detection_time", slot: Slot::Time(|c| &mut c.detection_time, None) },
     Setting { key: "grace", slot: Slot::Time(|c| &mut c.grace, None) },
@@ -113,6 +115,7 @@ pub(super) struct Setting {
 enum Slot {
     Text(fn(&mut Config) -> &mut String),
     OptionalText(fn(&mut Config) -> &mut Option<String>),
+    Path(fn(&mut Config) -> &mut Option<PathBuf>),
     /// Texts that no error shows.
     Keys(fn(&mut Config) -> &mut Vec<Key>),
     KeyMode(fn(&mut Config) -> &mut KeyMode),
@@ -179,6 +182,7 @@ impl Setting {
         match self.slot {
             Slot::Text(place) => *place(config) = text(value).ok_or_else(|| misfit("a string"))?,
             Slot::OptionalText(place) => *place(config) = Some(text(value).ok_or_else(|| misfit("a string"))?),
+            Slot::Path(place) => *place(config) = Some(text(value).ok_or_else(|| misfit("a path"))?.into()),
             Slot::Keys(place) => {
                 let hidden = |why: &str| {
                     ConfigError::bad_value(
@@ -265,6 +269,7 @@ impl Setting {
             Slot::Time(_, None)
             | Slot::Text(_)
             | Slot::OptionalText(_)
+            | Slot::Path(_)
             | Slot::Keys(_)
             | Slot::KeyMode(_)
             | Slot::Secret(_)

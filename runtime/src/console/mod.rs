@@ -16,6 +16,8 @@ pub mod request;
 mod session;
 pub mod subscriptions;
 
+use std::time::Duration;
+
 use headcount_presence::{Error, Presence, Reply};
 
 use self::request::Request;
@@ -23,6 +25,9 @@ pub(crate) use self::session::Session;
 use crate::{ClusterPresence, Node};
 #[cfg(feature = "redis")]
 use crate::{MemberState, RedisNode, RedisPresence};
+
+/// How long `SAVE` waits.
+const SAVE_WITHIN: Duration = Duration::from_secs(5);
 
 /// A node that can be asked.
 pub trait Asked: Sync {
@@ -46,6 +51,11 @@ pub trait Asked: Sync {
         false
     }
 
+    /// Waits until so many nodes have all on disk.
+    fn save(&self, _nodes: usize) -> impl Future<Output = Result<(), String>> + Send {
+        async { Err("over a Redis, the Redis decides what is on disk".to_owned()) }
+    }
+
     /// The answer to `STATS`.
     fn stats(&self) -> String;
 
@@ -61,7 +71,7 @@ impl Asked for Node {
 
     async fn members(&self) -> Result<String, Error> {
         let me = (self.me(), self.stats().cluster.is_out_of_reach);
-        let lines = report::members(&me, &self.member_details(), &self.given_up());
+        let lines = report::members(&me, &self.member_details(), &self.given_up(), &self.absent_disks());
         Ok(match self.shortfall() {
             Some(shortfall) => lines.replacen('\n', &format!("  {shortfall}\n"), 1),
             None => lines,
@@ -74,6 +84,10 @@ impl Asked for Node {
 
     fn proceed(&self) -> bool {
         self.proceed()
+    }
+
+    async fn save(&self, nodes: usize) -> Result<(), String> {
+        self.save(nodes, SAVE_WITHIN).await.map_err(|error| error.to_string())
     }
 
     fn stats(&self) -> String {
@@ -124,6 +138,10 @@ pub async fn execute<N: Asked>(node: &N, presence: &N::Presence, request: Reques
         },
         Request::Proceed if node.proceed() => reply::text(&Reply::Ok),
         Request::Proceed => reply::error("ERR this node does not wait for its fleet, so nothing has changed"),
+        Request::Save(nodes) => match node.save(nodes).await {
+            Ok(()) => reply::text(&Reply::Ok),
+            Err(reason) => reply::error(&format!("ERR {reason}")),
+        },
         Request::Stats => node.stats(),
         Request::Digest => format!("\"{:016x}\"\n", node.digest()?),
         Request::Ping(None) => "PONG\n".to_owned(),

@@ -23,15 +23,21 @@ Topics     SUBSCRIBE topic.., PSUBSCRIBE pattern.., UNSUBSCRIBE [topic..], PUNSU
            PUBLISH topic message, CHANNELS [pattern]
 Presence   OWNED command..   the same command, but its rows leave with this node
 Cluster    MEMBERS, FORGET name (of a node that will not come back), STATS, DIGEST, PING [message],
-           PROCEED (a node that waits for its fleet goes on without it)
+           PROCEED (a node that waits for its fleet goes on without it),
+           SAVE [nodes] (waits until this node, or so many, have all writes on disk)
 Console    HELP, QUIT (ends it; a node's own console makes the node leave, as Ctrl-D does on a terminal, even while a pop waits)
 Quote values with blanks: \"hello all\" with \\n \\t \\xHH \\\" inside, or 'single quotes'.
 ";
 
-/// A line for each member, this node first, and for each that was given up and still counts.
-pub fn members((me, is_out_of_reach): &(Member, bool), others: &[MemberDetails], given_up: &[NodeId]) -> String {
+/// A line for each member, this node first, and for each that is gone and still counts.
+pub fn members(
+    (me, is_out_of_reach): &(Member, bool),
+    others: &[MemberDetails],
+    given_up: &[NodeId],
+    absent_disks: &[NodeId],
+) -> String {
     let all = || std::iter::once(me).chain(others.iter().map(|other| &other.member));
-    let names = all().map(|member| member.node.whole()).chain(given_up.iter().map(NodeId::whole));
+    let names = all().map(|member| member.node.whole()).chain(given_up.iter().chain(absent_disks).map(NodeId::whole));
     let name = names.map(str::len).max().unwrap_or(0);
     let addr = all().map(|member| member.addr.to_string().len()).max().unwrap_or(0);
     let begin = |member: &Member, state: MemberState| {
@@ -44,12 +50,11 @@ pub fn members((me, is_out_of_reach): &(Member, bool), others: &[MemberDetails],
         // Writing to a `String` cannot fail.
         let _ = writeln!(text, "{}  {}", begin(&other.member, other.state), details(other));
     }
-    for node in given_up {
+    let counted = given_up.iter().map(|node| (node, "counts towards the majority until it is back, or for a day"));
+    let awaited = absent_disks.iter().filter(|node| !given_up.contains(node));
+    for (node, why) in counted.chain(awaited.map(|node| (node, "its file may have later writes"))) {
         let (node, nowhere) = (node.whole(), "-");
-        let _ = writeln!(
-            text,
-            "{node:name$}  {nowhere:addr$}  gone  counts towards the majority until it is back, or for a day; FORGET writes it off"
-        );
+        let _ = writeln!(text, "{node:name$}  {nowhere:addr$}  gone  {why}; FORGET writes it off");
     }
     text
 }
@@ -130,7 +135,7 @@ mod tests {
         };
         let given_up = [NodeId::new("pod-1").unwrap()];
         assert_eq!(
-            members(&(member("a", 7946), false), &[], &given_up),
+            members(&(member("a", 7946), false), &[], &given_up, &given_up),
             "a      127.0.0.1:7946  up    incarnation 1f  (this node)\n\
              pod-1  -               gone  counts towards the majority until it is back, or for a day; FORGET writes it off\n"
         );

@@ -3,6 +3,8 @@
 //! Everything that any door to the state offers is a [`Command`]; the rest is the console's own. Names are taken in any
 //! case, and a wrong number of arguments is told in Redis's words.
 
+use std::num::NonZeroUsize;
+
 use bytes::Bytes;
 
 use super::subscriptions::Kind;
@@ -24,6 +26,8 @@ pub enum Request {
     Forget(String),
     /// Ends the wait for the fleet.
     Proceed,
+    /// Waits until so many nodes have all on disk.
+    Save(usize),
     Stats,
     Digest,
     Ping(Option<Bytes>),
@@ -35,7 +39,12 @@ impl Request {
     /// Whether it has to wait until the node is ready, because before it would read less than the cluster knows.
     pub fn needs_ready(&self) -> bool {
         match self {
-            Self::Run(_) | Self::RunOwned(_) | Self::RunHomed(_) | Self::Subscribe(..) | Self::Digest => true,
+            Self::Run(_)
+            | Self::RunOwned(_)
+            | Self::RunHomed(_)
+            | Self::Subscribe(..)
+            | Self::Digest
+            | Self::Save(_) => true,
             Self::Unsubscribe(..)
             | Self::Members
             | Self::Forget(_)
@@ -65,13 +74,17 @@ impl Request {
             ("forget", 1) => Self::Forget(String::from_utf8_lossy(&args[0]).into_owned()),
             ("stats" | "info", 0) => Self::Stats,
             ("proceed", 0) => Self::Proceed,
+            ("save", 0) => Self::Save(1),
+            ("save", 1) => Self::Save(
+                String::from_utf8_lossy(&args[0]).parse::<NonZeroUsize>().map_err(|_| Error::NotAnInteger)?.get(),
+            ),
             ("digest", 0) => Self::Digest,
             ("ping", 0 | 1) => Self::Ping(args.first().cloned()),
             ("help", _) => Self::Help,
             ("quit" | "exit", 0) => Self::Quit,
             (
                 "owned" | "homed" | "subscribe" | "psubscribe" | "members" | "forget" | "stats" | "info" | "digest"
-                | "proceed" | "ping" | "quit" | "exit",
+                | "proceed" | "save" | "ping" | "quit" | "exit",
                 _,
             ) => {
                 return Err(Error::WrongArity { command: name });

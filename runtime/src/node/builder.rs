@@ -1,5 +1,6 @@
 //! The settings of a node, a method each. [`start`](crate::start) makes a node of them.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use headcount_cluster::Key;
@@ -79,6 +80,13 @@ impl NodeBuilder {
     /// met, so a rolling update stops at the first node that cannot reach the others.
     pub fn fleet_size(mut self, nodes: usize) -> Self {
         self.config.fleet_size = nodes;
+        self
+    }
+
+    /// Keeps the data on disk, in a folder with the node's name below this directory. A fleet that was stopped, or lost
+    /// its power, then starts with its shared rows. Default: all data is in memory only.
+    pub fn data_dir(mut self, directory: impl Into<PathBuf>) -> Self {
+        self.config.data_dir = Some(directory.into());
         self
     }
 

@@ -25,6 +25,12 @@ impl Node {
         self.shared.read(|state, _| state.given_up())
     }
 
+    /// The nodes with a `data_dir` that ended without handing their data over, and have not come back. Their files may
+    /// have writes that this node lacks. [`forget`](Self::forget) writes one off.
+    pub fn absent_disks(&self) -> Vec<NodeId> {
+        self.shared.read(|state, _| state.absent_keepers())
+    }
+
     /// Lets a node that waits for its [fleet](super::NodeBuilder::fleet_size) go on without the others, and without
     /// their data. Returns whether it had waited.
     pub fn proceed(&self) -> bool {
@@ -41,8 +47,8 @@ impl Node {
         self.shared.read(|state, _| state.shortfall())
     }
 
-    /// Writes off a node that will not come back: it counts towards no majority any more. Every linked node hears of
-    /// it; nodes of the first release go on counting it.
+    /// Writes off a node that will not come back: it counts towards no majority any more, and no node waits for its
+    /// file. Every linked node hears of it; nodes of the first release go on counting it.
     ///
     /// # Errors
     /// [`ForgetError`]; nothing has changed.

@@ -7,6 +7,7 @@ mod builder;
 mod fleet;
 mod members;
 mod outcome;
+mod save;
 
 use std::fmt;
 use std::sync::Arc;
@@ -23,7 +24,9 @@ pub use self::builder::NodeBuilder;
 pub(crate) use self::members::View;
 pub use self::members::{MemberEvent, Members};
 pub use self::outcome::{LeaveReport, NodeError, Ready, StopReason};
+pub use self::save::SaveError;
 use crate::config::Config;
+use crate::disk::Saver;
 use crate::requests::{Exchange, Requests};
 use crate::rooms::{Namespaces, Rooms, RoomsError, Store};
 
@@ -45,6 +48,7 @@ pub struct Node {
     pub(crate) exchange: Arc<Exchange>,
     pub(crate) namespaces: Arc<Namespaces>,
     pub(crate) view: Arc<View>,
+    pub(crate) saver: Option<Saver>,
     pub(crate) orders: mpsc::Sender<Order>,
     pub(crate) ready: watch::Receiver<Option<ReadyBy>>,
     pub(crate) stopped: watch::Receiver<Option<StopReason>>,
@@ -148,7 +152,7 @@ impl Node {
     /// Leaves the cluster, within ten seconds. The node first sends its clients to other nodes and finishes open calls
     /// and requests, for at most two seconds. From then on it refuses commands, and blocked pops end. It sends its
     /// peers the writes that they have not confirmed, and hands its keys to other homes. Then it says goodbye, so that
-    /// its peers drop at once what it owned.
+    /// its peers drop at once what it owned. With a `data_dir` it then brings its file up to date.
     ///
     /// When the future is dropped after its first poll, the node goes on leaving.
     pub async fn leave(self) -> LeaveReport {

@@ -7,6 +7,7 @@ use headcount_cluster::{Member, NodeId, StartError};
 use headcount_presence::ReadyBy;
 
 use crate::config::ConfigError;
+use crate::disk::DiskError;
 
 /// How a node became ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -106,4 +107,7 @@ pub enum NodeError {
     /// The node has stopped.
     #[error("the node has stopped: {0}")]
     Stopped(StopReason),
+    /// The node cannot start from its folder in `data_dir`.
+    #[error(transparent)]
+    Disk(#[from] DiskError),
 }

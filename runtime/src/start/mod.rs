@@ -2,25 +2,27 @@
 //!
 //! A simulation runs the same code on its own thread, inside a `LocalSet`.
 //!
+//! - `joining`: port, file and seeds
 //! - `runner`: what that thread does until the node ends; `clients`: its answers to clients
-//! - `outside`: files and HTTP, which a simulated node does not have
+//! - `outside`: the file of keys and HTTP, which a simulated node does not have
 
 mod clients;
+mod joining;
 mod outside;
 mod runner;
 
 use std::sync::Arc;
 
 use actix::Actor;
-use headcount_cluster::{Cluster, ClusterConfig, World};
-use headcount_presence::Limits;
+use headcount_cluster::World;
 use headcount_presence::actor::PresenceActor;
-use headcount_presence::core::State;
 use headcount_presence::handle::Shared;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use self::joining::{Joined, Joining};
 use self::outside::Outside;
 use self::runner::Runner;
+use crate::disk::{Folder, Writer};
 use crate::node::{Node, NodeBuilder, NodeError, StopReason, View};
 use crate::requests::{Exchange, Links};
 
@@ -31,19 +33,17 @@ impl NodeBuilder {
     /// # Errors
     /// [`NodeError`]. After an error, or when the future is dropped, nothing is left running.
     pub async fn start(self) -> Result<Node, NodeError> {
-        self.config.check_in_cluster()?;
-        let config = self.config.cluster_config()?;
-        let limits = self.config.presence_limits();
-        let outside = Outside::new(self.config, &config);
+        let joining = Joining::new(&self.config)?;
+        let outside = Outside::new(self.config, &joining.cluster);
         let (started, start) = oneshot::channel();
-        let name = format!("headcount-{}", config.node);
+        let name = format!("headcount-{}", joining.cluster.node);
         let thread = std::thread::Builder::new().name(name).spawn(move || {
             let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => runtime,
                 Err(error) => return drop(started.send(Err(NodeError::Thread(error.to_string())))),
             };
             let tasks = tokio::task::LocalSet::new();
-            tasks.block_on(&runtime, run(config, limits, World::real(), Some(outside), started));
+            tasks.block_on(&runtime, run(joining.join(World::real(), None), Some(outside), started));
         });
         thread.map_err(|error| NodeError::Thread(error.to_string()))?;
         start.await.unwrap_or(Err(NodeError::Stopped(StopReason::Failed)))
@@ -58,35 +58,38 @@ impl NodeBuilder {
     /// # Panics
     /// Outside of a tokio `LocalSet`.
     pub async fn start_on(self, world: World) -> Result<Node, NodeError> {
-        self.config.check_in_cluster()?;
-        let config = self.config.cluster_config()?;
-        let limits = self.config.presence_limits();
+        self.start_with(world, None).await
+    }
+
+    /// As [`start_on`](Self::start_on), with a folder that stands in for the one in `data_dir`.
+    #[doc(hidden)] // for the simulations
+    pub async fn start_with(self, world: World, folder: Option<Box<dyn Folder>>) -> Result<Node, NodeError> {
+        let joining = Joining::new(&self.config)?;
         let (started, start) = oneshot::channel();
-        tokio::task::spawn_local(run(config, limits, world, None, started));
+        tokio::task::spawn_local(run(joining.join(world, folder), None, started));
         start.await.unwrap_or(Err(NodeError::Stopped(StopReason::Failed)))
     }
 }
 
 /// The node's life.
 async fn run(
-    config: ClusterConfig,
-    limits: Limits,
-    world: World,
+    joining: impl Future<Output = Result<Joined, NodeError>>,
     outside: Option<Outside>,
     mut started: oneshot::Sender<Result<Node, NodeError>>,
 ) {
-    let (gossip_interval, rng_seed) = (config.gossip_interval, world.rng_seed);
     let starting = tokio::select! {
         biased;
         () = started.closed() => return,
-        starting = Cluster::start(config, world) => starting,
+        starting = Box::pin(joining) => starting,
     };
-    let (cluster, events) = match starting {
-        Ok(cluster) => cluster,
-        Err(error) => return drop(started.send(Err(error.into()))),
+    let Joined { cluster, events, state, file } = match starting {
+        Ok(joined) => joined,
+        Err(error) => return drop(started.send(Err(error))),
     };
-    let (me, clock) = (cluster.me(), cluster.clock());
-    let shared = Shared::attended(State::clustered(&me, limits.clone(), clock.now(), rng_seed), clock);
+    let (me, limits) = (cluster.me(), state.limits().clone());
+    let gossip_interval = limits.gossip_interval;
+    let shared = Shared::attended(state, cluster.clock());
+    let (saver, _writing) = file.map(|file| Writer::spawn(me.node.clone(), Arc::clone(&shared), file)).unzip();
     let (tell, told) = mpsc::unbounded_channel();
     let exchange = Exchange::new(me.node, limits, Arc::new(Links(Arc::clone(&shared))));
     let hearing = Arc::clone(&exchange);
@@ -99,6 +102,7 @@ async fn run(
     let node = Node {
         shared,
         exchange,
+        saver,
         namespaces: Arc::default(),
         view: Arc::new(View::new(&cluster)),
         orders: mpsc::channel(1).0,
@@ -106,6 +110,7 @@ async fn run(
         stopped: stopped.subscribe(),
         runtime: tokio::runtime::Handle::current(),
     };
+    let _saving = node.save_for_others();
     #[cfg(feature = "http")]
     let _answering = crate::http::answer_others(node.clone());
     #[cfg(feature = "metrics")]

@@ -12,6 +12,9 @@ use tokio::time::{Instant, MissedTickBehavior};
 use super::clients::ServedClients;
 use crate::node::{FINISH_DEADLINE, FLUSH_INTERVAL, LEAVE_DEADLINE, LeaveReport, Node, Order, ReadyBy, StopReason};
 
+/// What the disk gets when the goodbye has used up all time.
+const LAST_SAVE: Duration = Duration::from_millis(500);
+
 pub(super) struct Runner {
     pub(super) cluster: Cluster,
     pub(super) node: Node,
@@ -93,7 +96,12 @@ impl Runner {
         wait(flushed_by, || shared.read(|state, _| state.is_flushed())).await;
         let parting = self.cluster.leave(LEAVE_DEADLINE / 2).await;
         let has_data = shared.read(|state, _| state.limits().fleet_size > 1 && state.stats().rows > 0);
-        if has_data && parting.confirmed.is_empty() {
+        if self.node.saver.is_some() {
+            let within = (flushed_by + LEAVE_DEADLINE / 2 - Instant::now()).max(LAST_SAVE);
+            if let Err(error) = self.node.save(1, within).await {
+                tracing::error!(node = %self.node.me().node, "this node leaves with a file that lacks its last writes: {error}");
+            }
+        } else if has_data && parting.confirmed.is_empty() {
             tracing::warn!(node = %self.node.me().node, "no other node of the fleet has heard the goodbye; if none runs, the data ends with this node");
         }
         let unheard_writes = shared.read(|state, _| state.unheard());

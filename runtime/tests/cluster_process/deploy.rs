@@ -33,6 +33,7 @@ fn the_command_of_the_unit_starts_a_node_that_leaves_when_it_is_told_to() {
         .replace("10.0.0.1:7946", &plan.address)
         .replace(r#", "10.0.0.2:7946", "10.0.0.3:7946""#, "")
         .replace("/etc/headcount/keys", keys.to_str().unwrap())
+        .replace("/var/lib/headcount", directory.path().to_str().unwrap())
         .replace("fleet_size = 3", "fleet_size = 1")
         .replace("127.0.0.1:7948", &door);
     std::fs::write(&settings, text).unwrap();
@@ -100,6 +101,8 @@ fn the_pods_of_the_manifest_find_each_other_and_answer_their_probes() {
     let directory = tempfile::tempdir().unwrap();
     let keys = directory.path().join("keys");
     std::fs::write(&keys, keygen()).unwrap();
+    let claim = &set["spec"]["volumeClaimTemplates"][0]["metadata"]["name"];
+    let volume = container["volumeMounts"].as_sequence().unwrap().iter().find(|it| it["name"] == *claim).unwrap();
     let token = keygen().trim().to_owned();
     let first = Plan::new("headcount-0");
     let mut pods = ["headcount-0", "headcount-1"].map(|pod| {
@@ -115,13 +118,14 @@ fn the_pods_of_the_manifest_find_each_other_and_answer_their_probes() {
             ("POD", "127.0.0.1"),
             (&format!("{name}:7946"), &first.address),
             ("0.0.0.0:7948", &door),
+            (volume["mountPath"].as_str().unwrap(), directory.path().to_str().unwrap()),
             ("/etc/headcount/keys", keys.to_str().unwrap()),
         ];
         Pod { node: start(container, plan.clone(), &values, &places), door }
     });
     for pod in &mut pods {
         pod.node.ready();
-        for probe in ["readinessProbe", "livenessProbe"] {
+        for probe in ["startupProbe", "readinessProbe", "livenessProbe"] {
             let path = container[probe]["httpGet"]["path"].as_str().unwrap();
             assert_eq!(get(&pod.door, path, "").0, 200, "{path}");
         }
@@ -132,5 +136,6 @@ fn the_pods_of_the_manifest_find_each_other_and_answer_their_probes() {
     assert!(members.contains("headcount-0") && members.contains("headcount-1"), "{members}");
     for pod in &mut pods {
         leaves(&mut pod.node);
+        assert!(directory.path().join(&pod.node.plan.name).join("data").exists());
     }
 }

@@ -15,6 +15,7 @@
 //! - `keys`: clusters that take only those who have a key
 //! - `log`: what is said of dead nodes
 //! - `restarts`: a fleet is restarted in turn under load
+//! - `switched_off`: all nodes end at once, and start from their files
 //! - `http`: probes and metrics
 //! - `deploy`: the files for systemd and Kubernetes
 //! - `import`: copying a Redis into a cluster
@@ -56,5 +57,6 @@ mod restarts;
 #[allow(dead_code)]
 #[path = "../redis/server.rs"]
 mod server;
+mod switched_off;
 mod upgrade;
 mod usage;

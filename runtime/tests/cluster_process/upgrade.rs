@@ -42,6 +42,7 @@ fn a_released_fleet_is_upgraded_node_by_node_and_loses_neither_rows_nor_messages
         node.ready();
         node.ask("SUBSCRIBE chat");
     }
+    let directory = tempfile::tempdir().unwrap();
     let (mut rows, mut ticket) = (Vec::new(), 0);
     for (index, plan) in plans.iter().enumerate() {
         for node in &mut nodes {
@@ -52,8 +53,28 @@ fn a_released_fleet_is_upgraded_node_by_node_and_loses_neither_rows_nor_messages
         assert_whole(&mut nodes, &rows, &mut ticket);
         nodes[index].signal(Signal::TERM);
         assert!(nodes[index].exit().success());
-        nodes[index] = plan.start();
+        // The first stays without a disk, so that all three kinds of node meet.
+        let disk = ["--data-dir", directory.path().to_str().unwrap()];
+        nodes[index] = plan.clone().flags(if index == 0 { &[] } else { &disk }).start();
         nodes[index].ask("SUBSCRIBE chat");
         assert_whole(&mut nodes, &rows, &mut ticket);
     }
+}
+
+#[test]
+#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
+fn a_released_node_gets_rows_of_forgotten_origins_and_applies_their_fold() {
+    let directory = tempfile::tempdir().unwrap();
+    let plan = Plan::new("new").flags(&["--data-dir", directory.path().to_str().unwrap()]);
+    for _ in 0..3 {
+        plan.start().ask("INCRBY total 10\nSAVE");
+    }
+    let mut new = plan.start();
+    new.eventually("STATS", "the dead are forgotten", |lines| lines.contains(&"origins:1".to_owned()));
+    let mut old = Plan::new("old").seeds([&plan]).program(released()).start();
+    assert_eq!(old.ask("GET total"), ["\"30\""]);
+    new.ask("INCR total");
+    old.eventually_shows("GET total", &["\"31\""]);
+    assert!(old.ask("STATS").contains(&"rows:3".to_owned()), "the sum, the step, and the keeper's name");
+    assert_eq!(old.ask("DIGEST"), new.ask("DIGEST"));
 }

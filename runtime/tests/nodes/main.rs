@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)] // all of this is a test
 
 mod acknowledgement;
+mod files;
 mod homes;
 mod keys;
 mod large_join;

@@ -1,6 +1,6 @@
 //! A machine of a world, and the node that may run on it.
 //!
-//! The machine is always there, with its address and its clock; the process on it comes and goes. A process is a whole
+//! The machine is always there, with address, clock and disk; the process on it comes and goes. A process is a whole
 //! node, started by the same builder as in production, whose randomness follows from the seed, the machine and the
 //! number of the start, and the user's server, if there is one. The story's commands run on the machine too, as a game
 //! server's would, so that they see its time and its turn.
@@ -26,6 +26,7 @@ use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, LocalSet};
 
 use super::clock::MachineClock;
+use super::disk::Disk;
 use super::fabric::Fabric;
 use super::network::SimulatedNetwork;
 use super::server::{Program, Server};
@@ -42,6 +43,7 @@ pub struct Machine {
 
 struct Inner {
     parts: Parts,
+    disk: Disk,
     /// Whether a process is to run, and how many were started so far.
     wanted: Cell<bool>,
     starts: Cell<u64>,
@@ -81,6 +83,7 @@ impl Machine {
         parts.config.listen = SocketAddr::from((Ipv4Addr::UNSPECIFIED, PORT)).to_string();
         parts.config.advertise = Some(SocketAddr::new(ip(parts.index), PORT).to_string());
         let inner = Inner {
+            disk: Disk::new(entropy::derive(!parts.seed, parts.index as u64)),
             parts,
             wanted: Cell::new(false),
             starts: Cell::new(0),
@@ -113,6 +116,10 @@ impl Machine {
     /// A handle to the node's presence, once it listens.
     pub(crate) fn presence(&self) -> Option<ClusterPresence> {
         self.inner.process.borrow().as_ref().map(|process| process.node.presence())
+    }
+
+    pub(super) fn disk(&self) -> &Disk {
+        &self.inner.disk
     }
 
     pub(crate) fn set_clock(&self, ahead_ms: i64) {
@@ -181,7 +188,8 @@ impl Machine {
             clock: Arc::clone(clock) as _,
             rng_seed: entropy::derive(entropy::derive(*seed, *index as u64), start),
         };
-        let node = Node::builder(name).config(config.clone()).start_on(outside).await;
+        let node =
+            Node::builder(name).config(config.clone()).start_with(outside, Some(Box::new(self.disk().clone()))).await;
         let node = node.map_err(|error| format!("{name} did not start: {error}"))?;
         let (jobs, mut queued) = mpsc::unbounded_channel();
         let server = program.clone().map(|program| {

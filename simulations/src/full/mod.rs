@@ -10,6 +10,7 @@
 //! carries), because turmoil's streams do not survive a cut as those of TCP do.
 
 pub mod clock;
+mod disk;
 mod fabric;
 pub mod machine;
 mod meter;

@@ -315,6 +315,14 @@ impl World {
         self.machine(name).set_clock(ahead_ms);
     }
 
+    /// Gives a machine's disk room for so many bytes in all; `usize::MAX` is the default. A node uses its disk where
+    /// the configuration has a `data_dir`, with any path. A crash loses or tears what the node had not synchronised.
+    #[track_caller]
+    pub fn set_disk_size(&mut self, name: &str, bytes: usize) {
+        self.note(format!("{name}'s disk has room for {bytes} bytes"));
+        self.machine(name).disk().set_capacity(bytes);
+    }
+
     /// Runs commands on a node, as its game server would, and lets time pass until they are answered.
     ///
     /// # Panics
@@ -498,6 +506,7 @@ impl World {
         self.fabric.set_paused(index, false);
         self.sim.crash(machine.ip());
         machine.clear_process();
+        machine.disk().crash();
     }
 
     /// Takes the power from a machine; returns whether a process ran there.

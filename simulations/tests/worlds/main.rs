@@ -3,6 +3,7 @@
 //! - `determinism`, `getrandom`: one seed, one history
 //! - `joining`, `leaving`, `death`, `partition`: who comes and goes, and what happens to rows
 //! - `deploy`: starts and rolling restarts
+//! - `disks`: fleets that lose their power
 //! - `mistakes`: what a story gets wrong, told at its line
 //! - `plans`: each kind of fault, on the stage
 //! - `servers`: servers of a user's own
@@ -18,6 +19,7 @@ mod cold_seeds;
 mod death;
 mod deploy;
 mod determinism;
+mod disks;
 mod getrandom;
 mod joining;
 mod leaving;

@@ -77,6 +77,9 @@ pub(crate) struct NodeTask {
     /// no number]
     #[arg(long, value_name = "NODES")]
     pub(crate) fleet_size: Option<String>,
+    /// Keep the data on disk, in a folder with the node's name below this directory [default: in memory only]
+    #[arg(long, value_name = "DIRECTORY")]
+    pub(crate) data_dir: Option<String>,
     /// Where the data is: `cluster`, or a Redis as redis://user:password@host:port/database. Other users of the machine
     /// can see flags, so put a password into `HEADCOUNT_BACKEND` or the configuration file [default: cluster]
     #[arg(long, value_name = "cluster|REDIS-URL")]

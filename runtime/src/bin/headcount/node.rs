@@ -123,6 +123,7 @@ fn load(task: &NodeTask) -> Result<Config, ConfigError> {
         .flag("--http", task.http.as_deref())?
         .flag("--require-join", task.require_join.as_deref())?
         .flag("--fleet-size", task.fleet_size.as_deref())?
+        .flag("--data-dir", task.data_dir.as_deref())?
         .flag("--backend", task.backend.as_deref())?
         .finish()
 }

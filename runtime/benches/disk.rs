@@ -1,0 +1,156 @@
+//! What `data_dir` costs: writes beside a node without one and beside a Redis, the size of the folder, and a start.
+//!
+//! `cargo bench -p headcount --bench disk` prints a table. Nothing here is a test; nothing fails because a machine is
+//! slow.
+
+#![allow(clippy::disallowed_methods)] // it measures real time
+
+#[allow(dead_code)] // the rest is for the other benchmarks
+mod measure;
+
+use std::net::{TcpListener, TcpStream};
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use futures::future::join_all;
+use headcount::{Node, Presence as _};
+use measure::{MILLION, median, millions, now};
+use tempfile::TempDir;
+
+const VALUE: [u8; 32] = [b'x'; 32];
+
+/// Writes in one millisecond, at 100,000 a second.
+const BATCH: u64 = 100;
+
+#[tokio::main(flavor = "current_thread")]
+async fn main() {
+    let directory = directory();
+    let nodes = [("in memory", start(None).await), ("with data_dir", start(Some(directory.path())).await)];
+    for (_, node) in &nodes {
+        set(node, 0..MILLION);
+    }
+    let data = (MILLION * (key(0).len() + VALUE.len()) as u64) as f64;
+    println!("SET of a million keys    100,000/s: median ns, 99.9 % ns, longest us     peak, M/s   folder / data");
+    for (name, node) in nodes.iter().cycle().take(6) {
+        let ([middle, high, longest], paced) = with_largest_size(directory.path(), || write_paced(node));
+        let (peak, unpaced) = with_largest_size(directory.path(), || {
+            let began = Instant::now();
+            set(node, 0..5 * MILLION);
+            millions(5 * MILLION, began.elapsed())
+        });
+        let has_file = node.save(1, Duration::from_mins(1)).await.is_ok();
+        let sizes =
+            if has_file { format!("{:.1}, at peak {:.1}", paced / data, unpaced / data) } else { String::new() };
+        println!("  {name:30} {middle:>12} {high:>10} {:>11} {peak:>13.2}   {sizes}", longest / 1000);
+        thread::sleep(Duration::from_secs(2));
+    }
+    let redis = redis().map_or_else(|| "needs redis-server and redis-benchmark".to_owned(), |it| format!("{it:.2}"));
+    println!("  {:66} {redis:>13}", "Redis, appendfsync everysec, 50 connections, pipelines of 100");
+    let [_, (_, node)] = nodes;
+    for callers in [1, 64] {
+        println!("SET, then save(1), by {callers:2} callers: {:.0} a second", saves(&node, callers).await);
+    }
+    restart(node, directory.path(), "a million").await;
+    let node = start(Some(directory.path())).await;
+    (MILLION..10 * MILLION).for_each(|n| now(node.presence().set(key(n), VALUE)).expect("a write"));
+    restart(node, directory.path(), "ten million").await;
+}
+
+/// Not the system's temporary directory, which may be in memory.
+fn directory() -> TempDir {
+    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory")
+}
+
+async fn start(directory: Option<&Path>) -> Node {
+    let builder =
+        directory.into_iter().fold(Node::builder("a").listen("127.0.0.1:0"), headcount::NodeBuilder::data_dir);
+    let node = builder.start().await.expect("a node");
+    node.ready().await.expect("a ready node");
+    node
+}
+
+/// As `redis-benchmark` names them.
+fn key(n: u64) -> String {
+    format!("key:{n:012}")
+}
+
+fn set(node: &Node, writes: std::ops::Range<u64>) {
+    let presence = node.presence();
+    writes.for_each(|n| now(presence.set(key(n % MILLION), VALUE)).expect("a write"));
+}
+
+/// Ten seconds of writes. Returns the nanoseconds of the median, of the 99.9th percentile and of the longest.
+fn write_paced(node: &Node) -> [u128; 3] {
+    let (presence, began) = (node.presence(), Instant::now());
+    let write = |n| {
+        thread::sleep(Duration::from_millis(n / BATCH).saturating_sub(began.elapsed()));
+        let (key, asked) = (key(n), Instant::now());
+        now(presence.set(key, VALUE)).expect("a write");
+        asked.elapsed().as_nanos()
+    };
+    let mut times: Vec<u128> = (0..MILLION).map(write).collect();
+    times.sort_unstable();
+    [times.len() / 2, times.len() / 1000 * 999, times.len() - 1].map(|place| times[place])
+}
+
+/// The result of some work, and the most bytes that the node's folder had meanwhile.
+fn with_largest_size<T: Send>(directory: &Path, work: impl FnOnce() -> T + Send) -> (T, f64) {
+    thread::scope(|scope| {
+        let (working, mut largest) = (scope.spawn(work), 0);
+        while !working.is_finished() {
+            let files = fs::read_dir(directory.join("a")).expect("a folder");
+            largest = largest.max(files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum());
+            thread::sleep(Duration::from_millis(5));
+        }
+        (working.join().expect("the work"), largest as f64)
+    })
+}
+
+async fn saves(node: &Node, callers: u64) -> f64 {
+    let began = Instant::now();
+    let caller = async |_| {
+        for n in 0..500 {
+            set(node, n..n + 1);
+            node.save(1, Duration::from_mins(1)).await.expect("a disk");
+        }
+    };
+    join_all((0..callers).map(caller)).await;
+    (500 * callers) as f64 / began.elapsed().as_secs_f64()
+}
+
+/// Three starts, with journals of different lengths.
+async fn restart(mut node: Node, directory: &Path, rows: &str) {
+    print!("a start from {rows} keys:");
+    for _ in 0..3 {
+        set(&node, 0..MILLION / 8);
+        node.leave().await;
+        // The former node frees its memory.
+        thread::sleep(Duration::from_secs(3));
+        let (bytes, began) = (fs::metadata(directory.join("a/data")).expect("a file").len(), Instant::now());
+        node = start(Some(directory)).await;
+        print!("  {:.2} s ({} MB)", began.elapsed().as_secs_f64(), bytes / MILLION);
+    }
+    println!();
+    node.leave().await;
+}
+
+/// Millions of writes a second.
+fn redis() -> Option<f64> {
+    let (directory, addr) = (directory(), TcpListener::bind("127.0.0.1:0").ok()?.local_addr().ok()?);
+    let settings = format!("--bind 127.0.0.1 --port {} --appendonly yes --appendfsync everysec --save ", addr.port());
+    let mut server = Command::new("redis-server");
+    let mut server = server.args(settings.split(' ')).current_dir(&directory).stdout(Stdio::null()).spawn().ok()?;
+    (0..500).take_while(|_| TcpStream::connect(addr).is_err()).for_each(|_| thread::sleep(Duration::from_millis(10)));
+    let load =
+        format!("-h 127.0.0.1 -p {} -t set -n 3000000 -r {MILLION} -d {} -P 100 --csv", addr.port(), VALUE.len());
+    let rate = |_| {
+        let table =
+            String::from_utf8(Command::new("redis-benchmark").args(load.split(' ')).output().ok()?.stdout).ok()?;
+        table.lines().last()?.split('"').nth(3)?.parse().ok()
+    };
+    let rates: Option<Vec<f64>> = (0..3).map(rate).collect();
+    server.kill().and_then(|()| server.wait()).ok()?;
+    Some(median(rates?) / MILLION as f64)
+}

@@ -1,0 +1,77 @@
+//! Why a node cannot start from its folder.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::format::VERSION;
+
+/// Why a node cannot start from its folder in `data_dir`. The node has not changed its file.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum DiskError {
+    /// The system refuses to read or write.
+    #[error(
+        "{path} cannot be used: {reason}; `data_dir` must be a directory with free space, in which this user may read and write all files"
+    )]
+    Unusable {
+        /// The folder or the file.
+        path: PathBuf,
+        /// What the system says.
+        reason: String,
+    },
+    /// Another node has locked the folder.
+    #[error("{path} is in use by another node of the same name; stop that one, or give this one another `name`")]
+    InUse {
+        /// The folder.
+        path: PathBuf,
+    },
+    /// A later release has written the file.
+    #[error(
+        "{path} has version {version}, and this release reads up to version {VERSION}; start the release that wrote it. If other nodes have the data, you can move the file away instead"
+    )]
+    UnknownVersion {
+        /// The file.
+        path: PathBuf,
+        /// Its version.
+        version: u32,
+    },
+    /// The file is of another cluster.
+    #[error("{path} has the data of the cluster {cluster:?}; set `cluster` to that, or choose another `data_dir`")]
+    OtherCluster {
+        /// The file.
+        path: PathBuf,
+        /// The cluster that wrote it.
+        cluster: String,
+    },
+    /// The file is a copy of another node's.
+    #[error(
+        "{path} was copied from the node {node:?}; put it into the folder of that name and start a node with that `name`. This node needs no file: it gets the data from the others"
+    )]
+    OtherNode {
+        /// The file.
+        path: PathBuf,
+        /// The node that wrote it.
+        node: String,
+    },
+    /// The file has changed since a node wrote it.
+    #[error("{path} is damaged from byte {at} on. If other nodes have the data, move the file away; otherwise put a backup in its place{}", rescue(*.at, *.is_whole_before))]
+    Damaged {
+        /// The file.
+        path: PathBuf,
+        /// The length of what is sound.
+        at: usize,
+        /// Whether that is all data as of some earlier moment.
+        is_whole_before: bool,
+    },
+}
+
+impl DiskError {
+    pub(super) fn unusable(path: &Path, error: &io::Error) -> Self {
+        Self::Unusable { path: path.to_owned(), reason: error.to_string() }
+    }
+}
+
+fn rescue(at: usize, is_whole_before: bool) -> String {
+    let words = format!(", or keep a copy and cut the file with `truncate -s {at}`, which loses the later writes");
+    if is_whole_before { words } else { String::new() }
+}

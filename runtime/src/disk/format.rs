@@ -1,0 +1,115 @@
+//! The bytes of a file: a signature, a version, and blocks with checksums.
+//!
+//! The first block names cluster and node. The others hold records, and an empty one marks from where on the file is
+//! whole. A writer synchronises each block before it writes the next. So a crash can tear only the last, and a bad
+//! block before a good one is damage.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use super::error::DiskError;
+
+const SIGNATURE: &[u8] = b"headcount data\n\0";
+
+pub(super) const VERSION: u32 = 1;
+
+/// A block begins with its length, the checksum of its content, and one of these two and its place in the file.
+const HEAD_BYTES: usize = 24;
+
+/// The sound part of a file.
+#[derive(Debug)]
+pub(super) struct Content {
+    /// Blocks of records, each with its place.
+    pub(super) blocks: Vec<(usize, Bytes)>,
+    /// The length from which on the file is whole.
+    pub(super) whole_from: usize,
+    pub(super) length: usize,
+}
+
+/// What every file of a node begins with.
+pub(super) fn beginning(cluster: &str, node: &str) -> Vec<u8> {
+    let mut bytes = [SIGNATURE, &VERSION.to_le_bytes()].concat();
+    bytes.extend(block(bytes.len() as u64, format!("{node} {cluster}").as_bytes()));
+    bytes
+}
+
+/// A block for this place in a file.
+pub(super) fn block(at: u64, content: &[u8]) -> Vec<u8> {
+    let head = [content.len() as u64, xxh3_64(content)].map(u64::to_le_bytes).concat();
+    [&head[..], &xxh3_64_with_seed(&head, at).to_le_bytes(), content].concat()
+}
+
+/// Checks the file of a node. A torn tail is left out.
+pub(super) fn parse(file: &Bytes, path: &Path, cluster: &str, node: &str) -> Result<Content, DiskError> {
+    let path = || path.to_owned();
+    let damaged = |at, is_whole_before| DiskError::Damaged { path: path(), at, is_whole_before };
+    let version = file.strip_prefix(SIGNATURE).and_then(<[u8]>::first_chunk).ok_or_else(|| damaged(0, false))?;
+    let (mut at, version) = (SIGNATURE.len() + version.len(), u32::from_le_bytes(*version));
+    if version != VERSION {
+        return Err(DiskError::UnknownVersion { path: path(), version });
+    }
+    let names = block_at(file, at).ok_or_else(|| damaged(at, false))?;
+    match String::from_utf8_lossy(names).split_once(' ').ok_or_else(|| damaged(at, false))? {
+        (_, other) if other != cluster => return Err(DiskError::OtherCluster { path: path(), cluster: other.into() }),
+        (other, _) if other != node => return Err(DiskError::OtherNode { path: path(), node: other.into() }),
+        _ => at += HEAD_BYTES + names.len(),
+    }
+    let (mut blocks, mut whole_from) = (Vec::new(), None);
+    while let Some(content) = block_at(file, at) {
+        blocks.push((at, file.slice_ref(content)));
+        at += HEAD_BYTES + content.len();
+        whole_from = whole_from.or(content.is_empty().then_some(at));
+    }
+    let whole_from = whole_from.ok_or_else(|| damaged(at, false))?;
+    if (at..file.len()).any(|later| block_at(file, later).is_some()) {
+        return Err(damaged(at, true));
+    }
+    Ok(Content { blocks, whole_from, length: at })
+}
+
+/// The content of a sound block.
+fn block_at(file: &[u8], at: usize) -> Option<&[u8]> {
+    let (head, rest) = file.get(at..)?.split_first_chunk::<HEAD_BYTES>()?;
+    let [length, of_content, of_head] = [0, 1, 2].map(|word| u64::from_le_bytes(head.as_chunks().0[word]));
+    let content = rest.get(..usize::try_from(length).ok()?)?;
+    (xxh3_64_with_seed(&head[..16], at as u64) == of_head && xxh3_64(content) == of_content).then_some(content)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A file, and where its last three blocks end. The last holds a block, as a user's value may.
+    fn file() -> (Vec<u8>, [usize; 3]) {
+        let mut file = beginning("my game", "a");
+        let [_, ends @ ..] = [&b"rows"[..], b"", b"a write", &block(0, b"a value")].map(|content| {
+            file.extend(block(file.len() as u64, content));
+            file.len()
+        });
+        (file, ends)
+    }
+
+    fn sound(file: &[u8]) -> Option<usize> {
+        parse(&Bytes::copy_from_slice(file), Path::new("data"), "my game", "a").ok().map(|content| content.length)
+    }
+
+    #[test]
+    fn a_file_that_ends_anywhere_keeps_its_whole_blocks_once_it_is_whole() {
+        let (file, ends) = file();
+        for length in 0..=file.len() {
+            assert_eq!(sound(&file[..length]), ends.into_iter().rfind(|end| *end <= length), "{length}");
+        }
+    }
+
+    #[test]
+    fn a_changed_byte_is_a_torn_tail_in_the_last_block_and_refused_anywhere_else() {
+        let (file, [_, last, _]) = file();
+        for at in 0..file.len() {
+            let mut changed = file.clone();
+            changed[at] ^= 1;
+            assert_eq!(sound(&changed), (at >= last).then_some(last), "{at}");
+        }
+    }
+}

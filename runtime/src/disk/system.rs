@@ -1,0 +1,141 @@
+//! A folder on a real disk. Its calls block, so they run beside the node's thread.
+//!
+//! Each step opens its file by name: a node notices when its file was removed or replaced, and writes a new one.
+
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::io::{self, ErrorKind, Write as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::LocalBoxFuture;
+use headcount_cluster::NodeId;
+use tokio::time::{Instant, sleep};
+use tracing::warn;
+
+use super::error::DiskError;
+use super::folder::{Folder, Step, Which};
+
+const CURRENT: &str = "data";
+const NEXT: &str = "data.next";
+const LOCK: &str = "lock";
+
+/// How long a predecessor that has just ended may take to let go of the folder.
+const LOCK_WAIT: Duration = Duration::from_secs(2);
+
+#[derive(Clone)]
+pub(crate) struct SystemFolder {
+    path: PathBuf,
+    /// Locked until the last step has ended.
+    _lock: Arc<File>,
+}
+
+impl SystemFolder {
+    /// Makes and locks the folder of a node.
+    pub(crate) async fn claim(data_dir: &Path, node: &NodeId) -> Result<Self, DiskError> {
+        // Windows, `scp` and `tar` take a colon for something else.
+        let path = data_dir.join(node.whole().replace(':', "+"));
+        // The process may change its directory.
+        let path = std::path::absolute(&path).unwrap_or(path);
+        let unusable = |error| DiskError::unusable(&path, &error);
+        make(&path).map_err(unusable)?;
+        let lock = private().create(true).append(true).open(path.join(LOCK)).map_err(unusable)?;
+        let deadline = Instant::now() + LOCK_WAIT;
+        while let Err(error) = lock.try_lock() {
+            match error {
+                TryLockError::WouldBlock if Instant::now() < deadline => sleep(LOCK_WAIT / 100).await,
+                TryLockError::WouldBlock => return Err(DiskError::InUse { path }),
+                TryLockError::Error(error) => return Err(unusable(error)),
+            }
+        }
+        if !path.join(CURRENT).exists()
+            && let Some(other) = unused_file(data_dir)
+        {
+            warn!(%node, "this node has no file yet, and no process uses {}. If that is its data, stop this node and start \
+                it with the `name` that it had; its file must be in the folder of that name", other.display());
+        }
+        Ok(Self { path, _lock: Arc::new(lock) })
+    }
+
+    fn file(&self, which: Which) -> PathBuf {
+        self.path.join(match which {
+            Which::Current => CURRENT,
+            Which::Next => NEXT,
+        })
+    }
+
+    fn take(&self, step: Step) -> io::Result<()> {
+        match step {
+            Step::Append(which, length, bytes) => {
+                if length == 0 {
+                    make(&self.path)?;
+                }
+                let mut file = private().create(length == 0).append(true).open(self.file(which))?;
+                if file.metadata()?.len() != length {
+                    return Err(io::Error::other("another program has changed the file"));
+                }
+                file.write_all(&bytes)
+            }
+            Step::Cut(length) => private().write(true).open(self.file(Which::Current))?.set_len(length),
+            Step::Sync(which) => private().write(true).open(self.file(which))?.sync_data(),
+            Step::Replace => fs::rename(self.file(Which::Next), self.file(Which::Current)),
+            Step::SyncNames => sync_names(&self.path),
+            Step::Discard => unless_missing(fs::remove_file(self.file(Which::Next))).map(drop),
+        }
+    }
+}
+
+impl Folder for SystemFolder {
+    fn path(&self) -> PathBuf {
+        self.file(Which::Current)
+    }
+
+    fn read(&self) -> LocalBoxFuture<'_, io::Result<Option<Vec<u8>>>> {
+        let path = self.path();
+        aside(move || unless_missing(fs::read(path))).boxed_local()
+    }
+
+    fn carry_out(&self, steps: Vec<Step>) -> LocalBoxFuture<'_, io::Result<()>> {
+        let folder = self.clone();
+        aside(move || steps.into_iter().try_for_each(|step| folder.take(step))).boxed_local()
+    }
+}
+
+#[allow(clippy::disallowed_methods)] // a simulation has a folder of its own
+async fn aside<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    tokio::task::spawn_blocking(work).await?
+}
+
+/// Makes a folder and those above it, so that they survive a loss of power.
+fn make(folder: &Path) -> io::Result<()> {
+    let missing = folder.ancestors().take_while(|folder| !folder.exists()).count();
+    DirBuilder::new().recursive(true).create(folder)?;
+    folder.ancestors().skip(1).take(missing).try_for_each(sync_names)
+}
+
+fn sync_names(folder: &Path) -> io::Result<()> {
+    if cfg!(unix) { File::open(folder)?.sync_all() } else { Ok(()) }
+}
+
+/// For a file that only its owner reads.
+fn private() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    options
+}
+
+fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// A file of a node that does not run. A default name changes with the host's, and leaves such a file behind.
+fn unused_file(data_dir: &Path) -> Option<PathBuf> {
+    let folders = fs::read_dir(data_dir).ok()?.flatten().map(|entry| entry.path()).chain([data_dir.to_owned()]);
+    let is_used = |folder: &Path| File::open(folder.join(LOCK)).is_ok_and(|lock| lock.try_lock_shared().is_err());
+    folders.filter(|folder| !is_used(folder)).map(|folder| folder.join(CURRENT)).find(|file| file.is_file())
+}

@@ -1,0 +1,238 @@
+//! The task that keeps a node's file up to date. No command waits for it, except one that asks to.
+//!
+//! It appends the journal four times a second. When the file has grown by half, it writes the next file beside it, and
+//! goes on appending meanwhile. After a failure it never appends again, because the system may have dropped what it
+//! could not write: it tries a new file until that works.
+
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use headcount_cluster::NodeId;
+use headcount_presence::core::{Checkpoint, Journal};
+use headcount_presence::handle::Shared;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::{JoinSet, yield_now};
+use tokio::time::{Instant, timeout, timeout_at};
+use tracing::{error, info, warn};
+
+use super::folder::{Folder, Step, Which};
+use super::format;
+
+/// The time between two writes. The rest of the promised second is the disk's.
+const INTERVAL: Duration = Duration::from_millis(250);
+
+/// The time between two attempts at a new file.
+const RETRY: Duration = Duration::from_secs(5);
+
+/// A disk that takes longer for one write is reported.
+const SLOW: Duration = Duration::from_secs(2);
+
+/// Bytes after which a block is closed.
+const BLOCK_BYTES: usize = 4 << 20;
+
+/// Bytes that are not worth a new file.
+const SLACK_BYTES: u64 = 16 << 10;
+
+/// Callers that share one synchronisation.
+const MOST_WAITING: usize = 16_384;
+
+/// A sound file, as a node found or made it.
+pub(crate) struct DataFile {
+    pub(super) folder: Box<dyn Folder>,
+    pub(super) beginning: Vec<u8>,
+    pub(super) length: u64,
+    pub(super) checkpoint_bytes: u64,
+}
+
+type Waiter = oneshot::Sender<Result<(), String>>;
+
+/// Asks the writer from any thread.
+#[derive(Clone)]
+pub(crate) struct Saver(mpsc::Sender<Waiter>);
+
+impl Saver {
+    /// Waits until all that the node has now is on its disk.
+    pub(crate) async fn save(&self) -> Result<(), String> {
+        let (waiter, saved) = oneshot::channel();
+        drop(self.0.send(waiter).await);
+        saved.await.unwrap_or_else(|_| Err("the node has ended".to_owned()))
+    }
+}
+
+pub(crate) struct Writer {
+    node: NodeId,
+    shared: Arc<Shared>,
+    file: DataFile,
+    asked: mpsc::Receiver<Waiter>,
+    waiting: Vec<Waiter>,
+    due_at: Instant,
+    /// Why the file lacks something.
+    failure: Option<String>,
+    /// When to try again, after a new file has failed.
+    retry_at: Option<Instant>,
+    /// The memory that the data took at the last checkpoint.
+    memory_bytes: u64,
+}
+
+impl Writer {
+    /// Writes on this thread, until the set is dropped.
+    pub(crate) fn spawn(node: NodeId, shared: Arc<Shared>, file: DataFile) -> (Saver, JoinSet<()>) {
+        let (ask, asked) = mpsc::channel(MOST_WAITING);
+        let (waiting, due_at, memory_bytes) = (Vec::new(), Instant::now(), file.checkpoint_bytes);
+        let writer = Self { node, shared, file, asked, waiting, due_at, failure: None, retry_at: None, memory_bytes };
+        let mut task = JoinSet::new();
+        task.spawn_local(writer.run());
+        (Saver(ask), task)
+    }
+
+    async fn run(mut self) {
+        while timeout_at(self.due_at, self.asked.recv_many(&mut self.waiting, MOST_WAITING)).await != Ok(0) {
+            let was_sound = self.failure.is_none();
+            self.write_once().await;
+            // A new file may save the callers that the old one has failed.
+            if was_sound && self.failure.is_some() {
+                self.write_once().await;
+            }
+            self.answer();
+        }
+    }
+
+    async fn write_once(&mut self) {
+        let wants_new = self.wants_new_file();
+        let (journal, checkpoint) =
+            self.shared.write(|state, _| (state.take_journal(), wants_new.then(|| Checkpoint::begin(state))));
+        self.append(journal, drop).await;
+        if let Some(checkpoint) = checkpoint.flatten() {
+            self.renew(checkpoint).await;
+        }
+    }
+
+    fn wants_new_file(&self) -> bool {
+        let DataFile { length, checkpoint_bytes, .. } = self.file;
+        let (memory_bytes, is_leaving) = self.shared.read(|state, _| (state.memory_bytes() as u64, state.is_closed()));
+        if is_leaving {
+            return self.failure.is_some();
+        }
+        let has_grown = length > checkpoint_bytes + checkpoint_bytes / 2 + SLACK_BYTES;
+        let has_shrunk = memory_bytes + SLACK_BYTES < self.memory_bytes / 2;
+        (self.failure.is_some() || has_grown || has_shrunk) && self.retry_at.is_none_or(|at| at <= Instant::now())
+    }
+
+    /// Appends a journal to the current file, and passes its blocks on.
+    async fn append(&mut self, journal: Journal, mut pass_on: impl FnMut(Vec<u8>)) {
+        self.due_at = Instant::now() + INTERVAL;
+        if journal.has_gap() {
+            self.fail(&too_slow());
+        }
+        let mut pages = journal.into_pages();
+        while let Some(block) = gather(&mut pages).await {
+            if self.failure.is_none() {
+                match self.write(Which::Current, self.file.length, &block).await {
+                    Ok(length) => self.file.length = length,
+                    Err(error) => self.fail(&error),
+                }
+            }
+            pass_on(block);
+        }
+        if self.failure.is_none() {
+            self.answer();
+        }
+    }
+
+    fn answer(&mut self) {
+        if self.failure.is_none() {
+            self.shared.write(|state, _| state.handle_saved(self.file.length));
+        }
+        for waiter in self.waiting.drain(..) {
+            drop(waiter.send(self.failure.clone().map_or(Ok(()), Err)));
+        }
+    }
+
+    /// Replaces the file by a new one, or notes that this failed.
+    async fn renew(&mut self, checkpoint: Checkpoint) {
+        let path = self.file.folder.path();
+        if let Err(error) = self.write_next(checkpoint).await {
+            drop(self.file.folder.carry_out(vec![Step::Discard]).await);
+            if self.retry_at.replace(Instant::now() + RETRY).is_none() && self.failure.is_none() {
+                warn!(node = %self.node, "{} grows, because this node cannot write a shorter file beside it: {error}. Make \
+                    room for three times the data", path.display());
+            }
+        } else if self.failure.take().is_some() | self.retry_at.take().is_some() {
+            info!(node = %self.node, "{} was written anew, and has all data", path.display());
+        }
+    }
+
+    async fn write_next(&mut self, mut checkpoint: Checkpoint) -> io::Result<()> {
+        let shared = Arc::clone(&self.shared);
+        let memory_bytes = shared.read(|state, _| state.memory_bytes() as u64);
+        let beginning = self.file.beginning.clone();
+        let (mut length, mut meanwhile) = (beginning.len() as u64, Vec::new());
+        self.carry_out(vec![Step::Discard, Step::Append(Which::Next, 0, beginning)]).await?;
+        let mut pages = std::iter::from_fn(|| shared.read(|state, _| checkpoint.next_page(state)));
+        while let Some(block) = gather(&mut pages).await {
+            length = self.write(Which::Next, length, &block).await?;
+            self.keep_up(&mut meanwhile).await?;
+        }
+        let checkpoint_bytes = length;
+        // The empty block says that the file is whole.
+        for block in meanwhile.into_iter().chain([Vec::new()]) {
+            length = self.write(Which::Next, length, &block).await?;
+        }
+        self.carry_out(vec![Step::Replace, Step::SyncNames]).await.inspect_err(|error| self.fail(error))?;
+        (self.file.length, self.file.checkpoint_bytes, self.memory_bytes) = (length, checkpoint_bytes, memory_bytes);
+        Ok(())
+    }
+
+    /// Keeps the current file up to date while the next is written, and gathers the same blocks for that one.
+    async fn keep_up(&mut self, meanwhile: &mut Vec<Vec<u8>>) -> io::Result<()> {
+        self.waiting.extend(std::iter::from_fn(|| self.asked.try_recv().ok()).take(MOST_WAITING));
+        let journal = self.shared.write(|state, _| state.take_journal());
+        let has_gap = journal.has_gap();
+        self.append(journal, |block| meanwhile.push(block)).await;
+        if has_gap { Err(too_slow()) } else { Ok(()) }
+    }
+
+    /// Writes and synchronises a block. Returns the new length of the file.
+    async fn write(&self, file: Which, at: u64, content: &[u8]) -> io::Result<u64> {
+        let block = format::block(at, content);
+        let length = at + block.len() as u64;
+        self.carry_out(vec![Step::Append(file, at, block), Step::Sync(file)]).await.map(|()| length)
+    }
+
+    async fn carry_out(&self, steps: Vec<Step>) -> io::Result<()> {
+        let mut done = pin!(self.file.folder.carry_out(steps));
+        if let Ok(done) = timeout(SLOW, &mut done).await {
+            return done;
+        }
+        warn!(node = %self.node, "the disk of {} is slow: one write has taken over {SLOW:?}. The node serves on, and its file \
+            is behind", self.file.folder.path().display());
+        done.await
+    }
+
+    fn fail(&mut self, error: &io::Error) {
+        let words = format!("{} cannot be written: {error}", self.file.folder.path().display());
+        if self.failure.is_none() {
+            error!(node = %self.node, "{words}. The node serves from memory, and tries a new file every {RETRY:?}. Make room \
+                or mend the disk, and do not stop all nodes before that");
+        }
+        self.failure = Some(words);
+    }
+}
+
+/// The content of the next block. The node's other tasks run between two pages.
+async fn gather(pages: &mut impl Iterator<Item = Vec<u8>>) -> Option<Vec<u8>> {
+    let mut block = pages.find(|page| !page.is_empty())?;
+    while block.len() < BLOCK_BYTES
+        && let Some(page) = pages.next()
+    {
+        block.extend(page);
+        yield_now().await;
+    }
+    Some(block)
+}
+
+fn too_slow() -> io::Error {
+    io::Error::other("the disk does not keep up")
+}

@@ -1,0 +1,56 @@
+//! The first steps of a node: it takes its port, which may decide its name, reads the file of that name, and joins.
+
+use std::path::PathBuf;
+
+use headcount_cluster::{Cluster, ClusterConfig, ClusterEvent, World};
+use headcount_presence::Limits;
+use headcount_presence::core::{Restore, State};
+use tokio::sync::mpsc;
+
+use crate::config::Config;
+use crate::disk::{self, DataFile, Folder, SystemFolder};
+use crate::node::NodeError;
+
+/// Settings that were checked.
+pub(super) struct Joining {
+    pub(super) cluster: ClusterConfig,
+    limits: Limits,
+    data_dir: Option<PathBuf>,
+}
+
+pub(super) struct Joined {
+    pub(super) cluster: Cluster,
+    pub(super) events: mpsc::Receiver<ClusterEvent>,
+    pub(super) state: State,
+    pub(super) file: Option<DataFile>,
+}
+
+impl Joining {
+    pub(super) fn new(config: &Config) -> Result<Self, NodeError> {
+        config.check_in_cluster()?;
+        Ok(Self {
+            cluster: config.cluster_config()?,
+            limits: config.presence_limits(),
+            data_dir: config.data_dir.clone(),
+        })
+    }
+
+    /// A `simulated` folder stands in for the one in `data_dir`.
+    pub(super) async fn join(self, world: World, simulated: Option<Box<dyn Folder>>) -> Result<Joined, NodeError> {
+        let (seed, now) = (world.rng_seed, world.clock.now());
+        let bound = Cluster::bind(self.cluster, world).await?;
+        let Some(data_dir) = self.data_dir else {
+            let (cluster, events) = Cluster::join(bound).await?;
+            let state = State::clustered(&cluster.me(), self.limits, cluster.clock().now(), seed);
+            return Ok(Joined { cluster, events, state, file: None });
+        };
+        let folder = match simulated {
+            Some(folder) => folder,
+            None => Box::new(SystemFolder::claim(&data_dir, &bound.config.node).await?),
+        };
+        let mut restore = Restore::new(bound.config.node.clone(), self.limits, now, seed);
+        let file = disk::read(folder, &bound.config, &mut restore).await?;
+        let (cluster, events) = Cluster::join(bound).await?;
+        Ok(Joined { state: restore.finish(&cluster.me()), cluster, events, file: Some(file) })
+    }
+}

@@ -1,0 +1,99 @@
+//! All nodes end at once while they write, and start again in any order.
+//!
+//! Each node writes numbered steps. What is there afterwards must be all of its steps up to some number, each once, and
+//! at least those that were saved or, at a goodbye, acknowledged. The promised second is judged on a simulated clock.
+
+use std::ops::Range;
+
+use rand::SeedableRng as _;
+use rand::rngs::SmallRng;
+use rand::seq::SliceRandom as _;
+use rustix::process::Signal;
+
+use crate::process::{Node, plans, values};
+
+const NAMES: [&str; 3] = ["a", "b", "c"];
+
+/// Steps of which the node has acknowledged all, and steps that follow until it ends.
+const ACKNOWLEDGED: usize = 100;
+const RACING: usize = 200;
+
+fn commands(key: &str, steps: Range<usize>) -> String {
+    let step = |n| format!("SADD {key}:last {}\nSREM {key}:last {n}\nRPUSH {key}:list {n}\nINCR {key}:count\n", n + 1);
+    steps.map(step).collect::<Vec<_>>().concat()
+}
+
+fn numbers(node: &mut Node, command: &str) -> Vec<usize> {
+    let lines = node.ask(command);
+    let mut numbers: Vec<usize> = values(&lines).iter().filter_map(|it| it.trim_matches('"').parse().ok()).collect();
+    numbers.sort_unstable();
+    numbers
+}
+
+fn check(node: &mut Node, key: &str) {
+    let count = numbers(node, &format!("GET {key}:count"))[0];
+    assert!(count >= ACKNOWLEDGED, "{key}: only {count} steps");
+    let list = numbers(node, &format!("LRANGE {key}:list 0 -1"));
+    assert!(list.iter().copied().eq(0..list.len()) && (count..=count + 1).contains(&list.len()), "{key}: {list:?}");
+    let newest = numbers(node, &format!("SMEMBERS {key}:last"));
+    assert!(
+        !newest.is_empty() && newest.iter().all(|n| (count..=count + 1).contains(n)),
+        "{key}: {newest:?} after {count}"
+    );
+}
+
+fn switch_off(times: usize) {
+    let directory = tempfile::tempdir().unwrap();
+    let flags = ["--fleet-size", "3", "--data-dir", directory.path().to_str().unwrap()];
+    let mut plans = plans(NAMES).map(|plan| plan.flags(&flags));
+    let mut rng = SmallRng::seed_from_u64(1);
+    for time in 0..=times {
+        plans.shuffle(&mut rng);
+        let mut nodes = vec![plans[0].spawn(), plans[1].spawn()];
+        let ready_first = if time % 3 == 1 { 2 } else { 0 };
+        for node in &mut nodes[..ready_first] {
+            node.ready();
+        }
+        nodes.push(plans[2].spawn());
+        for node in &mut nodes[ready_first..] {
+            node.ready();
+        }
+        // Then every node has what any file had.
+        for node in &mut nodes {
+            node.eventually_shows("SAVE 3", &["OK"]);
+        }
+        for node in &mut nodes {
+            (0..time).flat_map(|time| NAMES.map(|name| format!("{name}{time}"))).for_each(|key| check(node, &key));
+            assert_eq!(node.ask("SCARD online"), ["(integer) 0"]);
+        }
+        let signal = [Signal::KILL, Signal::TERM][time % 2];
+        for (index, node) in nodes.iter_mut().enumerate() {
+            assert_eq!(node.ask("HOMED INCR ticket"), [format!("(integer) {}", 3 * time + index + 1)]);
+            node.ask("OWNED SADD online somebody");
+            node.ask(&commands(&format!("{}{time}", node.plan.name), 0..ACKNOWLEDGED));
+            if signal == Signal::KILL {
+                assert_eq!(node.ask("SAVE"), ["OK"]);
+            }
+        }
+        for node in &mut nodes {
+            node.send(&commands(&format!("{}{time}", node.plan.name), ACKNOWLEDGED..ACKNOWLEDGED + RACING));
+        }
+        for node in &nodes {
+            node.signal(signal);
+        }
+        for node in &mut nodes {
+            assert_eq!(node.exit().success(), signal == Signal::TERM);
+        }
+    }
+}
+
+#[test]
+fn a_fleet_that_is_killed_and_one_that_is_stopped_start_with_what_they_had() {
+    switch_off(2);
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn twenty_times_each() {
+    switch_off(40);
+}

@@ -1,0 +1,122 @@
+//! Files in `data_dir` as operators leave them: copied, cut, damaged, removed, in use.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use headcount::{DiskError, Node, NodeBuilder, NodeError, Presence as _, SaveError, Ttl};
+
+const PATIENCE: Duration = Duration::from_mins(1);
+
+/// Written by node `a` of the cluster `headcount` in version 1, with every kind of record. Never write it anew.
+const VERSION_1: &[u8] = include_bytes!("data-version-1");
+
+fn builder(name: &str, directory: &Path) -> NodeBuilder {
+    Node::builder(name).listen("127.0.0.1:0").data_dir(directory)
+}
+
+async fn ready(builder: NodeBuilder) -> Node {
+    let node = builder.start().await.unwrap();
+    node.ready().await.unwrap();
+    node
+}
+
+fn with_file(name: &str, file: &[u8]) -> tempfile::TempDir {
+    let directory = tempfile::tempdir().unwrap();
+    fs::create_dir(directory.path().join(name)).unwrap();
+    fs::write(directory.path().join(name).join("data"), file).unwrap();
+    directory
+}
+
+async fn refusal(name: &str, cluster: &str, file: &[u8]) -> DiskError {
+    let directory = with_file(name, file);
+    let started = builder(name, directory.path()).cluster(cluster).start().await;
+    assert_eq!(fs::read(directory.path().join(name).join("data")).unwrap(), file, "the file is as it was");
+    let Err(NodeError::Disk(error)) = started else { panic!("{started:?}") };
+    error
+}
+
+#[tokio::test]
+async fn a_file_of_version_1_opens_whole() {
+    let directory = with_file("a", VERSION_1);
+    let node = ready(builder("a", directory.path())).await;
+    let presence = node.presence();
+    for from in ["snapshot", "journal"] {
+        let key = |name: &str| format!("{from}:{name}");
+        assert_eq!(presence.get(key("string")).await.unwrap().unwrap(), "value");
+        assert_eq!(presence.get(key("count")).await.unwrap().unwrap(), "7");
+        assert_eq!(presence.smembers(key("set")).await.unwrap(), ["stays"]);
+        assert_eq!(presence.hgetall(key("hash")).await.unwrap(), [("stays".into(), "5".into())]);
+        assert_eq!(presence.lrange(key("list"), 0, -1).await.unwrap(), ["two", "three"]);
+        assert!(matches!(presence.ttl(key("set")).await.unwrap(), Ttl::Remaining(_)));
+        assert_eq!(presence.get(key("deleted")).await.unwrap(), None);
+        assert_eq!(presence.get(key("owned")).await.unwrap(), None);
+    }
+}
+
+#[tokio::test]
+async fn a_file_of_another_node_cluster_or_version_is_refused() {
+    assert!(matches!(refusal("b", "headcount", VERSION_1).await, DiskError::OtherNode { node, .. } if node == "a"));
+    assert!(matches!(refusal("a", "staging", VERSION_1).await, DiskError::OtherCluster { .. }));
+    let later = [&VERSION_1[..16], &[9], &VERSION_1[17..]].concat();
+    assert!(matches!(refusal("a", "headcount", &later).await, DiskError::UnknownVersion { version: 9, .. }));
+    assert!(matches!(refusal("a", "headcount", b"").await, DiskError::Damaged { is_whole_before: false, .. }));
+}
+
+#[tokio::test]
+async fn a_damaged_file_opens_when_it_is_cut_as_the_error_says_and_a_torn_tail_costs_the_tail() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = ready(builder("a", directory.path())).await;
+    for value in ["first", "second", "third"] {
+        node.presence().rpush("k", value).await.unwrap();
+        node.save(1, PATIENCE).await.unwrap();
+    }
+    let mut file = fs::read(directory.path().join("a/data")).unwrap();
+    let second = file.windows(6).position(|bytes| bytes == b"second").unwrap();
+    file[second] ^= 1;
+    let error = refusal("a", "headcount", &file).await;
+    let DiskError::Damaged { at, is_whole_before: true, .. } = error else { panic!("{error}") };
+    for length in [at, second] {
+        let directory = with_file("a", &file[..length]);
+        for elements in [2, 3] {
+            let node = ready(builder("a", directory.path())).await;
+            assert_eq!(node.presence().rpush("k", "more").await.unwrap(), elements);
+            node.leave().await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_folder_has_one_node_which_writes_a_removed_file_anew() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = ready(builder("a", directory.path())).await;
+    node.presence().incr("k").await.unwrap();
+    let second = builder("a", directory.path()).start().await;
+    assert!(matches!(second, Err(NodeError::Disk(DiskError::InUse { .. }))), "{second:?}");
+    fs::remove_file(directory.path().join("a/data")).unwrap();
+    node.presence().incr("k").await.unwrap();
+    node.leave().await;
+    assert_eq!(ready(builder("a", directory.path())).await.presence().incr("k").await, Ok(3));
+}
+
+#[tokio::test]
+async fn a_node_without_a_disk_waits_for_the_disk_of_another() {
+    let directory = tempfile::tempdir().unwrap();
+    let keeper = ready(builder("a", directory.path())).await;
+    let game = ready(Node::builder("game").listen("127.0.0.1:0").seeds([keeper.me().addr.to_string()])).await;
+    game.presence().incr("k").await.unwrap();
+    game.save(1, PATIENCE).await.unwrap();
+    let backup = with_file("a", &fs::read(directory.path().join("a/data")).unwrap());
+    assert_eq!(game.save(2, PATIENCE).await, Err(SaveError::TooFewDisks { wanted: 2, found: 1 }));
+    assert_eq!(ready(builder("a", backup.path())).await.presence().incr("k").await, Ok(2));
+}
+
+#[tokio::test]
+async fn a_data_dir_that_cannot_work_is_refused() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for (name, directory) in [("a", Path::new("")), ("a", Path::new("~/data")), ("..", file.path()), ("a", file.path())]
+    {
+        let error = builder(name, directory).start().await.unwrap_err().to_string();
+        assert!(error.contains("`data_dir`"), "{error}");
+    }
+}
