@@ -56,14 +56,19 @@ impl Cluster {
         config: ClusterConfig,
         world: World,
     ) -> Result<(Self, mpsc::Receiver<ClusterEvent>), StartError> {
-        Self::join(Self::bind(config, world).await?).await
+        Self::join(Self::bind(config, world, |_| ()).await?).await
     }
 
     /// The first half of [`start`](Self::start), for a caller that needs the node's name before peers hear of it.
-    pub async fn bind(mut config: ClusterConfig, world: World) -> Result<Bound, StartError> {
+    /// Of a range of ports it takes the free one with the lowest `rank`.
+    pub async fn bind<R: Ord>(
+        mut config: ClusterConfig,
+        world: World,
+        rank: impl Fn(u16) -> R,
+    ) -> Result<Bound, StartError> {
         config.validate()?;
         let world = world.sealed(config.keyring.as_ref(), &config.cluster);
-        let (listener, datagrams) = bind(&config, &world).await?;
+        let (listener, datagrams) = bind(&config, &world, rank).await?;
         let bound = listener.local_addr().map_err(|source| StartError::bind("TCP", config.listen, source))?;
         config.settle(bound);
         Ok(Bound { config, world, sockets: (listener, datagrams) })
@@ -199,9 +204,11 @@ impl fmt::Debug for Bound {
 
 type Sockets = (Box<dyn Listener>, Arc<dyn Datagrams>);
 
-/// The first port of the range that is free.
-async fn bind(config: &ClusterConfig, world: &World) -> Result<Sockets, StartError> {
-    for listen in ports::each(config.listen, config.spare_ports) {
+/// The first port of the range that is free, by rank and then by number.
+async fn bind<R: Ord>(config: &ClusterConfig, world: &World, rank: impl Fn(u16) -> R) -> Result<Sockets, StartError> {
+    let mut range: Vec<_> = ports::each(config.listen, config.spare_ports).collect();
+    range.sort_by_cached_key(|listen| rank(listen.port()));
+    for listen in range {
         match bind_at(listen, world).await {
             Err(error) if config.spare_ports > 0 && error.is_port_taken() => {}
             bound => return bound,

@@ -100,7 +100,7 @@ spec:
             defaultMode: 0440
             items:
               - { key: keys, path: keys }
-  # Three times the data, or more.
+  # Four times the data, or more.
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -142,7 +142,7 @@ pub enum Error {
     },
     /// The key's home writes the rows of this command, so they cannot leave with this node or session.
     #[error(
-        "ERR this command writes at the key's home, so its rows cannot belong to a node or a session; use a handle of shared rows"
+        "ERR this command writes at the key's home, so its rows cannot belong to a node or a session; use a handle of shared rows, or `Node::lock` for a lock that ends with its server"
     )]
     HomedOwned,
     /// The backend of this presence, for example a Redis, failed or cannot carry the command out. When the command may
@@ -159,7 +159,7 @@ pub enum Error {
     Closed,
 }
 
-/// Why a command at a key's home has to be tried again.
+/// Why a command has to be tried again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum TryAgain {
@@ -194,6 +194,9 @@ pub enum TryAgain {
         /// All voters.
         voters: usize,
     },
+    /// The key has expired by this node's file, and the node has not heard yet whether others know better.
+    #[error("the key has expired by this node's file, which may be out of date; wait until the node is ready")]
+    NotReady,
 }
 
 /// A key as an error text shows it: with escapes where it is not text, and cut after 64 bytes.

@@ -33,6 +33,8 @@ pub(crate) enum Record<'a> {
     Began(Origin),
     Gone(Origin),
     Forgot(Origin),
+    /// A peer, which may have more of this node's writes than the file.
+    Met(Origin),
 }
 
 impl Record<'_> {

@@ -31,7 +31,9 @@ async fn main() {
     for (_, node) in &nodes {
         set(node, 0..MILLION);
     }
-    let data = (MILLION * (key(0).len() + VALUE.len()) as u64) as f64;
+    nodes[1].1.save(1, Duration::from_mins(1)).await.expect("a disk");
+    let data = nodes[1].1.stats().presence.disk_bytes as f64;
+    println!("the data: {:.0} MB in the file, {} MB of keys and values", data / 1e6, key(0).len() + VALUE.len());
     println!("SET of a million keys    100,000/s: median ns, 99.9 % ns, longest us     peak, M/s   folder / data");
     for (name, node) in nodes.iter().cycle().take(6) {
         let ([middle, high, longest], paced) = with_largest_size(directory.path(), || write_paced(node));

@@ -45,7 +45,7 @@ impl State {
             if !self.keyspace.keys.get(&key).is_some_and(Entry::is_orphan) {
                 continue;
             }
-            if self.is_home(&key) && !self.awaits_files {
+            if self.is_home(&key) && !self.disk.awaits_files {
                 self.replica.remove_orphan(&key, now);
             } else {
                 self.replica.keyspace.orphans.insert(key);
@@ -73,7 +73,7 @@ impl State {
             return set_by == self.me;
         }
         // A later file may have a later deadline.
-        self.is_home(key) && !self.awaits_files
+        self.is_home(key) && !self.disk.awaits_files
     }
 
     /// A moment for the clock from a peer's stamp.

@@ -25,6 +25,11 @@ impl Forgotten {
         *known = applied.max(*known);
     }
 
+    /// Makes these numbers the last to be dropped.
+    pub(crate) fn renew(&mut self, is_meant: impl Fn(Origin) -> bool) {
+        self.known.sort_by_key(|origin, _| is_meant(*origin));
+    }
+
     /// Forgets for good what exceeds the cap, the oldest first and none that is spoken of.
     pub(crate) fn shrink(&mut self, cap: usize, is_spoken_of: impl Fn(Origin) -> bool) {
         let mut excess = self.known.len().saturating_sub(cap);

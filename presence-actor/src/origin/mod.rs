@@ -120,11 +120,11 @@ impl Origins {
 
     /// Frees the indices of dormant origins that nothing names any more.
     pub(crate) fn release(&mut self, is_named: impl Fn(OriginIx) -> bool) {
-        for (origin, ix) in self.dormant.extract_if(.., |_, ix| !is_named(*ix)) {
-            self.free.push(ix);
-            // Its last row has gone only now, so its number is the last to go.
-            let applied = self.forgotten.recall(origin).unwrap_or(0);
-            self.forgotten.remember(origin, applied);
+        let released: BTreeMap<Origin, OriginIx> = self.dormant.extract_if(.., |_, ix| !is_named(*ix)).collect();
+        if !released.is_empty() {
+            self.free.extend(released.values());
+            // Their last rows have gone only now.
+            self.forgotten.renew(|origin| released.contains_key(&origin));
         }
     }
 

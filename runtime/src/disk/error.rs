@@ -54,7 +54,7 @@ pub enum DiskError {
         node: String,
     },
     /// The file has changed since a node wrote it.
-    #[error("{path} is damaged from byte {at} on. If other nodes have the data, move the file away; otherwise put a backup in its place{}", rescue(*.at, *.is_whole_before))]
+    #[error("{path} is {}. If other nodes have the data, move the file away; otherwise put a backup in its place{}", damage(*.at), rescue(*.at, *.is_whole_before))]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -69,6 +69,10 @@ impl DiskError {
     pub(super) fn unusable(path: &Path, error: &io::Error) -> Self {
         Self::Unusable { path: path.to_owned(), reason: error.to_string() }
     }
+}
+
+fn damage(at: usize) -> String {
+    if at == 0 { "empty, or no file of headcount".to_owned() } else { format!("damaged from byte {at} on") }
 }
 
 fn rescue(at: usize, is_whole_before: bool) -> String {

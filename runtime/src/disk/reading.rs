@@ -38,7 +38,8 @@ pub(crate) async fn read(
     let steps = vec![Step::Discard, Step::Cut(length as u64), Step::Sync(Which::Current), Step::SyncNames];
     folder.carry_out(steps).await.map_err(unusable)?;
     if length < file.len() {
-        warn!(%node, "the last {} bytes of {} were not written whole, as after a crash, and are dropped", file.len() - length, path.display());
+        warn!(%node, "the last {} bytes of {} were not written whole, and are dropped. Unless a crash or a \
+            copy has cut the file, it was damaged, and only other nodes or a backup have those writes", file.len() - length, path.display());
     }
     info!(%node, "this node has read {}: {length} bytes in {:.1?}", path.display(), began.elapsed());
     Ok(DataFile { folder, beginning, length: length as u64, checkpoint_bytes: whole_from as u64 })

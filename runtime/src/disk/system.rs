@@ -6,11 +6,12 @@ use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 use headcount_cluster::NodeId;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
@@ -28,19 +29,17 @@ const LOCK_WAIT: Duration = Duration::from_secs(2);
 pub(crate) struct SystemFolder {
     path: PathBuf,
     /// Locked until the last step has ended.
-    _lock: Arc<File>,
+    lock: Arc<Mutex<File>>,
 }
 
 impl SystemFolder {
     /// Makes and locks the folder of a node.
     pub(crate) async fn claim(data_dir: &Path, node: &NodeId) -> Result<Self, DiskError> {
-        // Windows, `scp` and `tar` take a colon for something else.
-        let path = data_dir.join(node.whole().replace(':', "+"));
+        let path = folder_of(data_dir, node.whole());
         // The process may change its directory.
         let path = std::path::absolute(&path).unwrap_or(path);
         let unusable = |error| DiskError::unusable(&path, &error);
-        make(&path).map_err(unusable)?;
-        let lock = private().create(true).append(true).open(path.join(LOCK)).map_err(unusable)?;
+        let lock = open_lock(&path).map_err(unusable)?;
         let deadline = Instant::now() + LOCK_WAIT;
         while let Err(error) = lock.try_lock() {
             match error {
@@ -55,7 +54,22 @@ impl SystemFolder {
             warn!(%node, "this node has no file yet, and no process uses {}. If that is its data, stop this node and start \
                 it with the `name` that it had; its file must be in the folder of that name", other.display());
         }
-        Ok(Self { path, _lock: Arc::new(lock) })
+        Ok(Self { path, lock: Arc::new(Mutex::new(lock)) })
+    }
+
+    /// When the file of a name was last written.
+    pub(crate) fn written_at(data_dir: &Path, name: &str) -> Option<SystemTime> {
+        fs::metadata(folder_of(data_dir, name).join(CURRENT)).ok()?.modified().ok()
+    }
+
+    /// Makes and locks the folder again, when it was removed.
+    fn reclaim(&self) -> io::Result<()> {
+        if !self.path.join(LOCK).exists() {
+            let lock = open_lock(&self.path)?;
+            lock.try_lock()?;
+            *self.lock.lock() = lock;
+        }
+        Ok(())
     }
 
     fn file(&self, which: Which) -> PathBuf {
@@ -69,7 +83,7 @@ impl SystemFolder {
         match step {
             Step::Append(which, length, bytes) => {
                 if length == 0 {
-                    make(&self.path)?;
+                    self.reclaim()?;
                 }
                 let mut file = private().create(length == 0).append(true).open(self.file(which))?;
                 if file.metadata()?.len() != length {
@@ -105,6 +119,16 @@ impl Folder for SystemFolder {
 #[allow(clippy::disallowed_methods)] // a simulation has a folder of its own
 async fn aside<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     tokio::task::spawn_blocking(work).await?
+}
+
+/// Windows, `scp` and `tar` take a colon for something else.
+fn folder_of(data_dir: &Path, name: &str) -> PathBuf {
+    data_dir.join(name.replace(':', "+"))
+}
+
+fn open_lock(folder: &Path) -> io::Result<File> {
+    make(folder)?;
+    private().create(true).append(true).open(folder.join(LOCK))
 }
 
 /// Makes a folder and those above it, so that they survive a loss of power.

@@ -7,6 +7,7 @@
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use headcount_cluster::NodeId;
@@ -50,14 +51,21 @@ type Waiter = oneshot::Sender<Result<(), String>>;
 
 /// Asks the writer from any thread.
 #[derive(Clone)]
-pub(crate) struct Saver(mpsc::Sender<Waiter>);
+pub(crate) struct Saver {
+    ask: mpsc::Sender<Waiter>,
+    /// Set when the node has left with all data in its file.
+    pub(crate) has_left_whole: Arc<AtomicBool>,
+}
 
 impl Saver {
     /// Waits until all that the node has now is on its disk.
     pub(crate) async fn save(&self) -> Result<(), String> {
+        if self.has_left_whole.load(Ordering::Acquire) {
+            return Ok(());
+        }
         let (waiter, saved) = oneshot::channel();
-        drop(self.0.send(waiter).await);
-        saved.await.unwrap_or_else(|_| Err("the node has ended".to_owned()))
+        drop(self.ask.send(waiter).await);
+        saved.await.unwrap_or_else(|_| Err("the node has ended before its file was up to date".to_owned()))
     }
 }
 
@@ -84,7 +92,7 @@ impl Writer {
         let writer = Self { node, shared, file, asked, waiting, due_at, failure: None, retry_at: None, memory_bytes };
         let mut task = JoinSet::new();
         task.spawn_local(writer.run());
-        (Saver(ask), task)
+        (Saver { ask, has_left_whole: Arc::default() }, task)
     }
 
     async fn run(mut self) {
@@ -126,7 +134,7 @@ impl Writer {
         if journal.has_gap() {
             self.fail(&too_slow());
         }
-        let mut pages = journal.into_pages();
+        let (mut pages, before) = (journal.into_pages(), self.file.length);
         while let Some(block) = gather(&mut pages).await {
             if self.failure.is_none() {
                 match self.write(Which::Current, self.file.length, &block).await {
@@ -135,6 +143,14 @@ impl Writer {
                 }
             }
             pass_on(block);
+        }
+        // There was nothing to write, and the file may have been removed.
+        if self.failure.is_none()
+            && self.file.length == before
+            && !self.waiting.is_empty()
+            && let Err(error) = self.carry_out(vec![Step::Append(Which::Current, before, Vec::new())]).await
+        {
+            self.fail(&error);
         }
         if self.failure.is_none() {
             self.answer();
@@ -157,7 +173,7 @@ impl Writer {
             drop(self.file.folder.carry_out(vec![Step::Discard]).await);
             if self.retry_at.replace(Instant::now() + RETRY).is_none() && self.failure.is_none() {
                 warn!(node = %self.node, "{} grows, because this node cannot write a shorter file beside it: {error}. Make \
-                    room for three times the data", path.display());
+                    room for four times the data", path.display());
             }
         } else if self.failure.take().is_some() | self.retry_at.take().is_some() {
             info!(node = %self.node, "{} was written anew, and has all data", path.display());
@@ -176,10 +192,12 @@ impl Writer {
             self.keep_up(&mut meanwhile).await?;
         }
         let checkpoint_bytes = length;
-        // The empty block says that the file is whole.
-        for block in meanwhile.into_iter().chain([Vec::new()]) {
+        let mut meanwhile = meanwhile.into_iter();
+        while let Some(block) = gather(&mut meanwhile).await {
             length = self.write(Which::Next, length, &block).await?;
         }
+        // The empty block says that the file is whole.
+        length = self.write(Which::Next, length, &[]).await?;
         self.carry_out(vec![Step::Replace, Step::SyncNames]).await.inspect_err(|error| self.fail(error))?;
         (self.file.length, self.file.checkpoint_bytes, self.memory_bytes) = (length, checkpoint_bytes, memory_bytes);
         Ok(())
@@ -214,8 +232,8 @@ impl Writer {
     fn fail(&mut self, error: &io::Error) {
         let words = format!("{} cannot be written: {error}", self.file.folder.path().display());
         if self.failure.is_none() {
-            error!(node = %self.node, "{words}. The node serves from memory, and tries a new file every {RETRY:?}. Make room \
-                or mend the disk, and do not stop all nodes before that");
+            error!(node = %self.node, "{words}. The node serves from memory, and tries a new file every {RETRY:?}. Do not \
+                stop all nodes until that has worked; a full disk needs room first");
         }
         self.failure = Some(words);
     }

@@ -47,7 +47,7 @@ impl Node {
     /// locks and homed counts. One node means this one, where it has a [`data_dir`](super::NodeBuilder::data_dir).
     ///
     /// Without this call a write is on disk within a second. Callers that wait at the same time share one
-    /// synchronisation.
+    /// synchronisation. After [`leave`](Self::leave), a call for one node says whether this node's file has everything.
     ///
     /// # Errors
     /// [`SaveError`], at the latest after `within`.

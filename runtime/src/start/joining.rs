@@ -1,5 +1,6 @@
 //! The first steps of a node: it takes its port, which may decide its name, reads the file of that name, and joins.
 
+use std::cmp::Reverse;
 use std::path::PathBuf;
 
 use headcount_cluster::{Cluster, ClusterConfig, ClusterEvent, World};
@@ -38,7 +39,10 @@ impl Joining {
     /// A `simulated` folder stands in for the one in `data_dir`.
     pub(super) async fn join(self, world: World, simulated: Option<Box<dyn Folder>>) -> Result<Joined, NodeError> {
         let (seed, now) = (world.rng_seed, world.clock.now());
-        let bound = Cluster::bind(self.cluster, world).await?;
+        // Restarts without a gap leave the latest data under later ports of a range.
+        let name = self.cluster.node.clone();
+        let written_at = |port| SystemFolder::written_at(self.data_dir.as_deref()?, &format!("{name}:{port}"));
+        let bound = Cluster::bind(self.cluster, world, |port| Reverse(written_at(port))).await?;
         let Some(data_dir) = self.data_dir else {
             let (cluster, events) = Cluster::join(bound).await?;
             let state = State::clustered(&cluster.me(), self.limits, cluster.clock().now(), seed);

@@ -18,6 +18,7 @@ use headcount_cluster::World;
 use headcount_presence::actor::PresenceActor;
 use headcount_presence::handle::Shared;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinSet;
 
 use self::joining::{Joined, Joining};
 use self::outside::Outside;
@@ -116,7 +117,7 @@ async fn run(
     #[cfg(feature = "metrics")]
     let _telling = crate::figures::facade::tell(node.clone());
     let (orders, ordered) = mpsc::channel(1);
-    let runner = Runner { cluster, node: node.clone(), ready, stopped, clients: None };
+    let runner = Runner { cluster, node: node.clone(), ready, stopped, clients: None, first_save: JoinSet::new() };
     if let Some(Err(error)) = outside.map(|outside| outside.attend(&node)) {
         drop(started.send(Err(error)));
     } else if started.send(Ok(Node { orders, ..node.clone() })).is_ok() {

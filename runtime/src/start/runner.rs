@@ -1,16 +1,21 @@
 //! What the node's thread does while the node runs: it passes the actor's events on to handles, and carries out their
 //! orders to leave or stop.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use headcount_cluster::Cluster;
 use headcount_presence::actor::PresenceEvent;
 use headcount_presence::core::State;
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::clients::ServedClients;
 use crate::node::{FINISH_DEADLINE, FLUSH_INTERVAL, LEAVE_DEADLINE, LeaveReport, Node, Order, ReadyBy, StopReason};
+
+/// How long a node waits for its disk before it says that it is ready. The log tells of a disk that fails.
+const FIRST_SAVE: Duration = Duration::from_mins(1);
 
 /// What the disk gets when the goodbye has used up all time.
 const LAST_SAVE: Duration = Duration::from_millis(500);
@@ -22,6 +27,7 @@ pub(super) struct Runner {
     pub(super) stopped: watch::Sender<Option<StopReason>>,
     /// From when the node is ready, or waits for its fleet.
     pub(super) clients: Option<ServedClients>,
+    pub(super) first_save: JoinSet<ReadyBy>,
 }
 
 impl Runner {
@@ -53,6 +59,7 @@ impl Runner {
                         return;
                     }
                 }
+                Some(Ok(by)) = self.first_save.join_next() => self.announce(by),
                 _ = refresh.tick() => self.node.view.refresh(&self.cluster),
             }
         }
@@ -61,9 +68,14 @@ impl Runner {
     /// Takes note of an event of the actor. Returns the reason when the node must stop.
     fn note(&mut self, event: PresenceEvent) -> Option<StopReason> {
         match event {
+            PresenceEvent::Ready(by) if self.node.saver.is_none() => self.announce(by),
             PresenceEvent::Ready(by) => {
-                self.ready.send_replace(Some(by));
-                self.serve_clients();
+                // An operator who hears `ready` may stop the next node, or copy this one's file.
+                let node = self.node.clone();
+                self.first_save.spawn_local(async move {
+                    drop(node.save(1, FIRST_SAVE).await);
+                    by
+                });
             }
             PresenceEvent::Member { member, state, reason } => self.node.view.note_member(member, state, reason),
             PresenceEvent::DeclareGone(origin, reason) => self.cluster.declare_gone(origin, reason),
@@ -71,6 +83,11 @@ impl Runner {
             PresenceEvent::Superseded(by) => return Some(StopReason::Superseded { by }),
         }
         None
+    }
+
+    fn announce(&mut self, by: ReadyBy) {
+        self.ready.send_replace(Some(by));
+        self.serve_clients();
     }
 
     /// A node without the cluster's data cannot answer for the cluster, so it lets only operators in.
@@ -96,10 +113,12 @@ impl Runner {
         wait(flushed_by, || shared.read(|state, _| state.is_flushed())).await;
         let parting = self.cluster.leave(LEAVE_DEADLINE / 2).await;
         let has_data = shared.read(|state, _| state.limits().fleet_size > 1 && state.stats().rows > 0);
-        if self.node.saver.is_some() {
+        if let Some(saver) = &self.node.saver {
             let within = (flushed_by + LEAVE_DEADLINE / 2 - Instant::now()).max(LAST_SAVE);
             if let Err(error) = self.node.save(1, within).await {
                 tracing::error!(node = %self.node.me().node, "this node leaves with a file that lacks its last writes: {error}");
+            } else {
+                saver.has_left_whole.store(true, Ordering::Release);
             }
         } else if has_data && parting.confirmed.is_empty() {
             tracing::warn!(node = %self.node.me().node, "no other node of the fleet has heard the goodbye; if none runs, the data ends with this node");

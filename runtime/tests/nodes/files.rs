@@ -93,10 +93,11 @@ async fn a_folder_has_one_node_which_writes_a_removed_file_anew() {
     node.presence().incr("k").await.unwrap();
     let second = builder("a", directory.path()).start().await;
     assert!(matches!(second, Err(NodeError::Disk(DiskError::InUse { .. }))), "{second:?}");
-    fs::remove_file(directory.path().join("a/data")).unwrap();
-    node.presence().incr("k").await.unwrap();
-    node.leave().await;
-    assert_eq!(ready(builder("a", directory.path())).await.presence().incr("k").await, Ok(3));
+    fs::remove_dir_all(directory.path().join("a")).unwrap();
+    node.clone().leave().await;
+    assert_eq!(node.save(1, PATIENCE).await, Ok(()));
+    assert!(directory.path().join("a/lock").exists());
+    assert_eq!(ready(builder("a", directory.path())).await.presence().incr("k").await, Ok(2));
 }
 
 #[tokio::test]

@@ -5,8 +5,9 @@
 use std::collections::BTreeSet;
 
 use futures::FutureExt;
-use headcount::{ClusterPresence, Error, Presence, Type};
-use headcount_presence::core::State;
+use headcount::{ClusterPresence, Error, Presence, Stats, Type};
+use headcount_cluster::WallMs;
+use headcount_presence::core::{KEEPERS_KEY, State};
 
 use super::calm;
 use crate::history::{Keys as ByKey, PRESENCE_PREFIX, Seen, Shown, Vector};
@@ -101,12 +102,19 @@ pub(super) fn see(look: &Look, keys: &BTreeSet<String>, before: Option<&Seen>) -
         held: state.is_held(),
         expects_strangers: state.has_yet_to_meet(),
         authors: BTreeSet::new(),
-        stats: state.stats(),
+        stats: stats(state),
         dropped_for: state.messages_dropped_for_peers().filter(|(_, dropped)| *dropped > 0).collect(),
         dropped_of: state.messages_dropped_of_peers().collect(),
         keys,
         topics,
     })
+}
+
+/// A node's counts, without the key that no client has written.
+fn stats(state: &State) -> Stats {
+    let mut counts = state.stats();
+    counts.keys -= state.exists(&[KEEPERS_KEY], WallMs(0)).unwrap_or(0);
+    counts
 }
 
 /// A node in the end: also whose rows it holds.

@@ -6,7 +6,11 @@
 use crate::core::State;
 use crate::core::peer::snapshot::Walk;
 use crate::journal::Record;
+use crate::portions::Portions;
 use crate::raw::Raw;
+
+/// Rows in one hold of the lock. Few, because a busy node is often at a checkpoint, and its writers wait meanwhile.
+const CHUNK_ROWS: usize = 96;
 
 /// A checkpoint in the making.
 #[derive(Debug)]
@@ -20,7 +24,9 @@ impl Checkpoint {
     /// Begins one, right after the journal was taken. `None` while the node merges a snapshot.
     pub fn begin(state: &State) -> Option<Self> {
         let gone = state.origins.gone().map(|(origin, _)| Record::Gone(origin));
-        let head = gone.chain([Record::Began(state.origin())]).flat_map(|record| record.encode()).collect();
+        let peers = state.others.keys().copied().map(Record::Met);
+        let head =
+            gone.chain([Record::Began(state.origin())]).chain(peers).flat_map(|record| record.encode()).collect();
         Some(Self { head, walk: state.begin_stored_walk()? })
     }
 
@@ -29,8 +35,9 @@ impl Checkpoint {
         if self.walk.is_done() {
             return None;
         }
+        let portions = Portions { chunk_rows: state.portions.chunk_rows.min(CHUNK_ROWS), ..state.portions };
         let mut page = std::mem::take(&mut self.head);
-        page.extend(Record::Chunk(Raw(&state.next_chunk(&mut self.walk).bytes)).encode());
+        page.extend(Record::Chunk(Raw(&state.next_chunk(&mut self.walk, portions).bytes)).encode());
         if self.walk.is_done() {
             page.extend(Record::Snapshot(std::mem::take(&mut self.walk.known)).encode());
         }

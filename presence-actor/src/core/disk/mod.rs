@@ -18,6 +18,7 @@ pub use self::checkpoint::Checkpoint;
 pub use self::restore::Restore;
 use super::State;
 use super::peer::Peer;
+use super::replica::Currency;
 use crate::journal::Journal;
 use crate::life::Age;
 use crate::limits::{DISK_PATIENCE, MAX_UNSAVED_BYTES, SPENT_HOLD};
@@ -32,6 +33,10 @@ pub(super) struct Disk {
     awaited: BTreeSet<NodeId>,
     /// and since when there are any.
     absent_since: Option<Age>,
+    /// Whether a file or a node that this one has not merged may have later deadlines, or more of a contribution.
+    pub(super) awaits_files: bool,
+    /// Whether the file's last writer had no peer at its end.
+    was_alone: bool,
 }
 
 impl State {
@@ -62,6 +67,17 @@ impl State {
         }
     }
 
+    /// This node has become ready. One that is all its fleet forgets its predecessor at once, however short its life.
+    pub(super) fn begin_to_keep(&mut self) {
+        let now = self.life.round_at();
+        self.attend_keepers(now);
+        if self.disk.was_alone && self.peers.is_empty() && !self.disk.awaits_files {
+            self.replica.origins.clear_logs_but(self.replica.me);
+            // One step begins a batch, and the next ends it.
+            (0..2).for_each(|_| self.forget_origins(now));
+        }
+    }
+
     /// Names this node as a keeper once it is one, and notes whether others are absent.
     pub(super) fn attend_keepers(&mut self, now: WallMs) {
         if self.is_keeper() {
@@ -73,8 +89,16 @@ impl State {
         let lacks_some = !self.disk.awaited.is_empty();
         self.disk.absent_since = lacks_some.then(|| self.disk.absent_since.unwrap_or(self.life.age()));
         let is_joining = (self.journal.is_some() || self.is_lasting()) && !self.readiness.is_ready();
-        let awaits = is_joining || lacks_some && self.keepers_absent_for() < SPENT_HOLD;
-        if std::mem::replace(&mut self.replica.awaits_files, awaits) && !awaits {
+        self.replica.currency = match self.journal {
+            Some(_) if is_joining => Currency::Restored,
+            _ if is_joining || lacks_some => Currency::Incomplete,
+            _ => Currency::Current,
+        };
+        let lacks_peers = self.journal.is_some()
+            && self.has_yet_to_meet()
+            && self.life.age().since(Age::default()) < self.limits.grace;
+        let awaits = is_joining || lacks_peers || lacks_some && self.keepers_absent_for() < SPENT_HOLD;
+        if std::mem::replace(&mut self.disk.awaits_files, awaits) && !awaits {
             self.replica.keyspace.deadlines.recheck_overdue();
         }
     }
@@ -82,7 +106,7 @@ impl State {
     fn has_file_of(&self, peer: &Peer) -> bool {
         match &peer.link.sync_target {
             Some(target) => self.knows(target),
-            None => peer.is_greeted() && peer.vector.iter().all(|(origin, seq)| self.origins.applied(*origin) >= *seq),
+            None => peer.is_greeted() && self.knows_all_of(peer),
         }
     }
 
@@ -92,8 +116,9 @@ impl State {
 
     /// A peer has said goodbye. Where this node keeps what the peer had, no node needs to wait for the peer's file.
     pub(super) fn take_over_from(&mut self, leaver: Origin, now: WallMs) {
-        if let Some(node) = self.others.get(&leaver).filter(|_| self.is_keeper()).cloned() {
-            self.replica.strike_out(&node, now);
+        let keeps = self.is_keeper() && self.disk_behind() < DISK_PATIENCE;
+        if let Some(peer) = self.peers.get(&leaver).filter(|peer| keeps && self.knows_all_of(peer)) {
+            self.replica.strike_out(&peer.member.node, now);
         }
     }
 

@@ -25,6 +25,8 @@ pub struct Restore {
     now: WallMs,
     /// The origin that wrote the records.
     writer: Option<Origin>,
+    /// The peers that it has met.
+    peers: Vec<Origin>,
     /// The next operation.
     next: Option<(Origin, u64)>,
     /// Of a snapshot that has not ended yet.
@@ -38,7 +40,15 @@ impl Restore {
     pub fn new(node: NodeId, limits: Limits, now: WallMs, seed: u64) -> Self {
         let mut state = State::with_origin(Origin(0), Some(node), limits, now, seed);
         state.replica.keyspace.keep_spent = true;
-        Self { state, now, writer: None, next: None, chunks: VecDeque::new(), settled: BTreeMap::new() }
+        Self {
+            state,
+            now,
+            writer: None,
+            peers: Vec::new(),
+            next: None,
+            chunks: VecDeque::new(),
+            settled: BTreeMap::new(),
+        }
     }
 
     /// Applies some whole records.
@@ -58,6 +68,7 @@ impl Restore {
                     self.state.replica.drop_doomed(usize::MAX);
                 }
                 Record::Began(origin) => self.succeed(origin),
+                Record::Met(origin) => self.peers.push(origin),
                 Record::Gone(origin) => self.give_up(origin),
                 Record::Forgot(origin) => self.state.forget_as_told(&[(origin, self.state.origins.applied(origin))]),
             }
@@ -68,6 +79,7 @@ impl Restore {
 
     /// The node goes on as this member, and keeps a journal.
     pub fn finish(mut self, me: &Member) -> State {
+        self.state.disk.was_alone = self.peers.iter().all(|peer| self.state.origins.is_gone(*peer));
         self.succeed(me.origin());
         let mut state = self.state;
         let replica = &mut state.replica;
@@ -111,6 +123,7 @@ impl Restore {
     fn succeed(&mut self, writer: Origin) {
         // The last writer has ended in the middle of a snapshot.
         self.chunks.clear();
+        self.peers.clear();
         if let Some(former) = self.writer.replace(writer).filter(|former| *former != writer) {
             self.give_up(former);
         }

@@ -226,7 +226,7 @@ impl State {
         }
         let down: Vec<Origin> = named().map(|(origin, _)| *origin).collect();
         let was_missing = self.homed.missing.remove(node).is_some();
-        let was_keeper = self.replica.strike_out(node, self.replica.life.round_at());
+        let was_keeper = self.replica.write_off(node, self.replica.life.round_at());
         if down.is_empty() && !was_missing && !was_keeper {
             return Err(ForgetError::Unknown);
         }

@@ -174,7 +174,7 @@ impl State {
         {
             self.readiness.ready = Some(by.clone());
             self.events.push_back(StateEvent::Ready(by));
-            self.attend_keepers(self.life.round_at());
+            self.begin_to_keep();
             self.tell_readiness();
         }
     }
@@ -226,10 +226,15 @@ impl State {
         let everyone_met = up > 0 && greeted().filter(|peer| peer.up).count() == up;
         // Seeds that answered were told to be Up before that.
         let was_found = self.readiness.seeds_tried.is_some_and(|tried| self.life.round() >= tried.found_by);
-        let knows_all = || greeted().all(|peer| peer.vector.iter().all(|(o, seq)| self.origins.applied(*o) >= *seq));
+        let knows_all = || greeted().all(|peer| self.knows_all_of(peer));
         let has_waited = self.readiness.alone.is_some() && (was_found || self.limits.fleet_size == 0);
         let may_begin = everyone_met && was_found && self.has_met_all() || has_waited;
         (may_begin && knows_all()).then_some(ReadyBy::First)
+    }
+
+    /// Whether this node has applied all that a peer has said that it has.
+    pub(crate) fn knows_all_of(&self, peer: &Peer) -> bool {
+        peer.vector.iter().all(|(origin, seq)| self.origins.applied(*origin) >= *seq)
     }
 
     /// Whether this node has applied all that a vector covers.

@@ -199,7 +199,7 @@ impl State {
             bytes -= before - log.bytes();
         }
         self.replica.keyspace.spent.shrink();
-        if self.loading.is_under_way() || self.is_held() || self.has_yet_to_meet() || self.awaits_files {
+        if self.loading.is_under_way() || self.is_held() || self.has_yet_to_meet() || self.disk.awaits_files {
             return; // what a snapshot brings may continue what was erased here
         }
         let (origins, peers) = (&self.replica.origins, &self.peers);

@@ -133,7 +133,7 @@ impl State {
     /// The next bulk frame to a peer; `None` when there is nothing.
     pub fn poll_bulk(&mut self, to: Origin) -> Option<Bytes> {
         let mut serving = self.peers.get_mut(to).filter(|peer| peer.is_linked())?.link.serving.take()?;
-        let chunk = self.next_chunk(&mut serving.walk);
+        let chunk = self.next_chunk(&mut serving.walk, self.portions);
         // Many forgotten origins and a large row might not fit into one frame.
         let done = serving.walk.is_done() && chunk.bytes.len() < LARGE_CHUNK_BYTES;
         let last = done.then(|| serving.walk.known.clone());
@@ -149,8 +149,8 @@ impl State {
     }
 
     /// The next chunk of a walk.
-    pub(crate) fn next_chunk(&self, walk: &mut Walk) -> Chunk {
-        let mut chunk = Chunk::new(self.portions);
+    pub(crate) fn next_chunk(&self, walk: &mut Walk, portions: Portions) -> Chunk {
+        let mut chunk = Chunk::new(portions);
         while !chunk.is_full()
             && let Some(stage) = walk.stages.pop_front()
         {

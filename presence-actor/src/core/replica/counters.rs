@@ -36,7 +36,7 @@ impl Replica {
     ) -> Result<i64> {
         self.check_room(key)?;
         field.map_or(Ok(()), |field| self.limits.check_counted_field(field))?;
-        self.bury(key, now);
+        self.bury(key, now)?;
         let (register, not_a_number) = match field {
             None => (self.aimed(key, Type::String, now)?.map(Entry::string), Error::NotAnInteger),
             Some(field) => {

@@ -9,8 +9,8 @@
 
 use headcount_cluster::WallMs;
 
-use super::Replica;
 use super::observe::Observed;
+use super::{Currency, Replica};
 use crate::dot::Tag;
 use crate::op::{Action, Seen, SeenCount};
 use crate::raw::{Raw, Several};
@@ -22,7 +22,7 @@ const MOST_FOLDED: usize = 32;
 
 impl Replica {
     fn may_fold(&self) -> bool {
-        self.origins.any_dormant() && !self.awaits_files
+        self.origins.any_dormant() && self.currency == Currency::Current
     }
 
     /// Removes all rows of dormant origins from members, but the latest of each.
@@ -67,8 +67,11 @@ impl Replica {
             return None;
         }
         let rows = self.foldable(register);
-        // A partial erasure must be later than the last, and earlier than the last step.
-        let last = rows.iter().rposition(|(tag, count)| count.erased_through + 1 < tag.seq).filter(|last| *last > 0)?;
+        // A partial erasure must be later than the last, and earlier than the last step. Nodes number one that took
+        // real steps differently, so none can follow that.
+        let has_room =
+            |tag: &Tag, count: &Contribution| count.erased_through < count.epoch.min(tag.seq.saturating_sub(1));
+        let last = rows.iter().rposition(|(tag, count)| has_room(tag, count)).filter(|last| *last > 0)?;
         let (folded, target) = (&rows[..last], rows[last]);
         let amount = |count: &Contribution| i128::from(count.total) - i128::from(count.erased);
         let sum: i128 = folded.iter().map(|(_, count)| amount(count)).sum();
@@ -92,8 +95,13 @@ impl Replica {
         // No removal can take a contribution and leave the value that its origin wrote before.
         let values = register.rows.iter().filter(|row| row.contribution().is_none());
         let setters: Vec<_> = values.map(|row| row.tag.origin).collect();
-        let takes_part =
-            |tag: &Tag| self.origins.standing(tag.origin) != Standing::Up && !setters.contains(&tag.origin);
+        // A file that was written off may return after all, with another fold of these rows or more steps.
+        let floor = self.written_off_at();
+        let takes_part = |tag: &Tag| {
+            self.origins.standing(tag.origin) != Standing::Up
+                && !setters.contains(&tag.origin)
+                && Some(tag.stamp) > floor
+        };
         let mut rows: Vec<_> = contributions(register).filter(|(tag, _)| takes_part(tag)).collect();
         rows.sort_unstable_by_key(|(tag, _)| rank(tag, &self.origins));
         rows.into_iter().take_while(|(tag, _)| self.origins.is_dormant(tag.origin)).take(MOST_FOLDED).collect()

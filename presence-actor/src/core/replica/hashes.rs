@@ -39,7 +39,7 @@ impl Replica {
     }
 
     pub(crate) fn write_fields(&mut self, owner: Owner, key: &[u8], pairs: &[&[u8]], now: WallMs) -> Result<usize> {
-        self.bury(key, now);
+        self.bury(key, now)?;
         let is_hash = self.aimed(key, Type::Hash, now)?.is_some();
         let mut fields = self.keyspace.keys.get_mut(key).filter(|_| is_hash).and_then(Entry::hash_mut);
         let mut observed = Observed::nothing(self.me);

@@ -3,7 +3,7 @@
 //! They are the fields of a hash like any other. So they reach every node and every file, and an old file cannot bring
 //! back a name that was struck out.
 
-use headcount_cluster::{NodeId, WallMs};
+use headcount_cluster::{Hlc, NodeId, WallMs};
 
 use super::Replica;
 use super::observe::Observed;
@@ -14,6 +14,9 @@ use crate::store::register::Register;
 
 /// The hash that names the nodes with a `data_dir`.
 pub const KEEPERS_KEY: &[u8] = b"headcount:disks";
+
+/// A field of that hash that is no node's name.
+const WRITTEN_OFF: &str = "written off";
 
 impl Replica {
     /// Whether some node keeps this fleet's data on disk, or has done so.
@@ -34,27 +37,44 @@ impl Replica {
     /// Names this node as a keeper, unless this origin has done so. No limit refuses that.
     pub(crate) fn enlist(&mut self, now: WallMs) {
         let Some(node) = self.node.clone() else { return };
-        let (name, mut observed) = (node.as_str().as_bytes(), Observed::nothing(self.me));
-        if let Some(register) = self.keeper(&node) {
-            if register.rows.iter().any(|row| row.tag.origin == self.me) {
-                return;
-            }
-            observed.note_register(Some(name), register, &self.origins);
+        let is_mine = |register: &Register| register.rows.iter().any(|row| row.tag.origin == self.me);
+        if !self.keepers_field(node.as_str()).is_some_and(is_mine) {
+            self.set_keepers_field(node.as_str(), now);
         }
-        let (pairs, seen) = (Several([Raw(name), Raw(b"")].into()), observed.seen(&self.origins));
-        self.commit(now, Action::Hset { key: Raw(KEEPERS_KEY), pairs, owner: Owner::SHARED, seen });
     }
 
-    /// Strikes a keeper out. Returns whether it did. A node that leaves does not: no keeper may count on it.
-    pub(crate) fn strike_out(&mut self, node: &NodeId, now: WallMs) -> bool {
-        let strikes = !self.closed && self.keeper(node).is_some();
-        if strikes {
+    /// Strikes out a keeper that has handed its data over.
+    pub(crate) fn strike_out(&mut self, node: &NodeId, now: WallMs) {
+        if self.keepers_field(node.as_str()).is_some() {
             self.remove_fields(KEEPERS_KEY, &[node.as_str().as_bytes()], now);
         }
-        strikes
     }
 
-    fn keeper(&self, node: &NodeId) -> Option<&Register> {
-        self.keyspace.keys.get(KEEPERS_KEY)?.register(Some(node.as_str().as_bytes()))
+    /// Strikes out a keeper that has not. Returns whether there was one of this name.
+    pub(crate) fn write_off(&mut self, node: &NodeId, now: WallMs) -> bool {
+        let is_keeper = !self.closed && self.keepers_field(node.as_str()).is_some();
+        if is_keeper {
+            self.set_keepers_field(WRITTEN_OFF, now);
+            self.strike_out(node, now);
+        }
+        is_keeper
+    }
+
+    /// When a keeper was last written off.
+    pub(super) fn written_off_at(&self) -> Option<Hlc> {
+        self.keepers_field(WRITTEN_OFF)?.rows.iter().map(|row| row.tag.stamp).max()
+    }
+
+    fn keepers_field(&self, field: &str) -> Option<&Register> {
+        self.keyspace.keys.get(KEEPERS_KEY)?.register(Some(field.as_bytes()))
+    }
+
+    fn set_keepers_field(&mut self, field: &str, now: WallMs) {
+        let mut observed = Observed::nothing(self.me);
+        if let Some(register) = self.keepers_field(field) {
+            observed.note_register(Some(field.as_bytes()), register, &self.origins);
+        }
+        let (pairs, seen) = (Several([Raw(field.as_bytes()), Raw(b"")].into()), observed.seen(&self.origins));
+        self.commit(now, Action::Hset { key: Raw(KEEPERS_KEY), pairs, owner: Owner::SHARED, seen });
     }
 }

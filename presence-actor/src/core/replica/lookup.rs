@@ -2,8 +2,8 @@
 
 use headcount_cluster::WallMs;
 
-use super::Replica;
-use crate::error::{Error, Result};
+use super::{Currency, Replica};
+use crate::error::{Error, Result, TryAgain};
 use crate::reply::Type;
 use crate::store::entry::Entry;
 
@@ -64,13 +64,18 @@ impl Replica {
 
     /// Lets an expired key go, or a deadline that concurrent removals left without a key, before something new is
     /// written under its name, so that the new does not die with the old. Aims at the key, as it will be changed.
-    pub(super) fn bury(&mut self, key: &[u8], now: WallMs) {
+    pub(super) fn bury(&mut self, key: &[u8], now: WallMs) -> Result<()> {
         if self.needs_time() || !self.keyspace.orphans.is_empty() {
             let is_past = |entry: &Entry| self.is_expired(entry, now) || entry.is_orphan();
             if self.keyspace.keys.get(key).is_some_and(is_past) {
+                // The fleet may have given the key a later deadline, and would lose it.
+                if self.currency == Currency::Restored {
+                    return Err(Error::TryAgain(TryAgain::NotReady));
+                }
                 self.remove_observed(key, now);
             }
         }
         self.keyspace.keys.aim(key);
+        Ok(())
     }
 }

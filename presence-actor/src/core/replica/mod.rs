@@ -42,6 +42,16 @@ use crate::origin::Origins;
 use crate::store::entry::Entry;
 use crate::store::keyspace::Keyspace;
 
+/// How far a replica may be behind files and peers that it has not merged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Currency {
+    /// It was read from a file of any age, and the node is not ready.
+    Restored,
+    /// The node joins, or lacks the file of a keeper.
+    Incomplete,
+    Current,
+}
+
 /// The data of a node.
 #[derive(Debug)]
 pub struct Replica {
@@ -70,8 +80,7 @@ pub struct Replica {
     pub(super) homed_write: Option<HomedWrite>,
     /// Gathered for the disk, where this node has one.
     pub(super) journal: Option<Journal>,
-    /// Whether a file that has not been merged may know more than this replica.
-    pub(super) awaits_files: bool,
+    pub(super) currency: Currency,
     last_session: u32,
 }
 
@@ -97,7 +106,7 @@ impl Replica {
             has_logged: false,
             homed_write: None,
             journal: None,
-            awaits_files: false,
+            currency: Currency::Current,
             last_session: 0,
         }
     }
@@ -109,7 +118,9 @@ impl Replica {
 
     /// There is another replica, which may ask for this one's log and send snapshots.
     pub(super) fn meet(&mut self, other: &Member) -> OriginIx {
-        self.others.insert(other.origin(), other.node.clone());
+        if self.others.insert(other.origin(), other.node.clone()).is_none() {
+            self.record(&Record::Met(other.origin()));
+        }
         self.keyspace.keep_spent = true;
         self.intern(other.origin())
     }

@@ -36,7 +36,7 @@ impl Replica {
     }
 
     pub(crate) fn write_members(&mut self, owner: Owner, key: &[u8], members: &[&[u8]], now: WallMs) -> Result<usize> {
-        self.bury(key, now);
+        self.bury(key, now)?;
         let is_set = self.aimed(key, Type::Set, now)?.is_some();
         let mut set = self.keyspace.keys.get_mut(key).filter(|_| is_set).and_then(Entry::set_mut);
         let mut is_new = |member: &[u8]| !set.as_deref_mut().is_some_and(|set| set.aim(member, &self.origins));

@@ -48,11 +48,15 @@ pub(crate) async fn run(task: &NodeTask) -> Result<ExitCode, Failure> {
     if config.redis.url.is_some() {
         return Box::pin(over_redis(task, config, &mut signals)).await;
     }
-    let cluster = config.cluster.clone();
+    let (cluster, has_file) = (config.cluster.clone(), config.data_dir.is_some());
     let Some(node) = start(NodeBuilder::from(config).start(), &mut signals).await? else {
         return Ok(ExitCode::from(STOPPED));
     };
-    live(Clustered { node, cluster }, task, &mut signals).await
+    let code = live(Clustered { node: node.clone(), cluster }, task, &mut signals).await?;
+    if has_file && code == ExitCode::SUCCESS {
+        node.save(1, LAST_WORDS).await.map_err(failure)?;
+    }
+    Ok(code)
 }
 
 #[cfg(feature = "redis")]

@@ -69,6 +69,7 @@ impl Fleet {
             }
             file.pages.push(page);
         }
+        self.nodes[node].handle_saved(0);
     }
 
     pub(super) fn save_all(&mut self) {
@@ -110,7 +111,7 @@ impl Fleet {
     pub(super) fn leave(&mut self, node: usize) {
         self.nodes[node].close();
         self.flush();
-        self.save(node);
+        self.save_all();
         self.crash(node);
         let (leaver, now) = (self.members[node].clone(), self.now);
         for other in self.running() {

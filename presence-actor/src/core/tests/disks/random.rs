@@ -13,6 +13,8 @@ enum Step {
     Usual(convergence::Step),
     /// Counts, adds a member, and saves.
     Count(usize),
+    /// Deletes another counter, which counts along.
+    Reset(usize),
     Rewrite(usize, usize),
     Crash(usize),
     Restart(usize),
@@ -27,6 +29,7 @@ fn step() -> impl Strategy<Value = Step> {
         60 => convergence::step(NODES).prop_map(Step::Usual),
         10 => (0..NODES).prop_map(Step::Count),
         8 => (0..NODES, 1..6_usize).prop_map(|(node, pages)| Step::Rewrite(node, pages)),
+        1 => (0..NODES).prop_map(Step::Reset),
         1 => (0..NODES).prop_map(Step::Crash),
         5 => (0..NODES).prop_map(Step::Restart),
         1 => (0..NODES).prop_map(Step::Leave),
@@ -58,10 +61,12 @@ fn play(oplog_bytes: usize, steps: &[Step]) {
             Step::Count(node) if runs(node) => {
                 fleet.incrby(node, "sum", 1);
                 fleet.sadd(node, "counted", "yes");
+                fleet.incrby(node, "reset", 1);
                 fleet.save(node);
                 counted += 1;
             }
             Step::Rewrite(node, pages) if runs(node) => (0..pages).for_each(|_| _ = fleet.rewrite_a_page(node)),
+            Step::Reset(node) => _ = fleet.del(node, "reset"),
             Step::Crash(node) => fleet.crash(node),
             Step::Restart(node) => {
                 fleet.crash(node);

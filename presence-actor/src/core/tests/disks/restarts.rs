@@ -92,18 +92,57 @@ fn a_fold_leaves_a_value_and_a_deadline_of_a_dormant_origin() {
 }
 
 #[test]
-fn two_nodes_that_take_turns_alone_count_nothing_twice() {
-    let mut fleet = foldable(&Limits::default());
-    (0..3).for_each(|node| fleet.leave(node));
-    for node in 0..3 {
-        fleet.start(node);
-        for _ in 0..3 {
-            fleet.incrby(node, "k", 1000);
-            fleet.deploy(node);
+fn nodes_that_take_turns_alone_count_nothing_twice_though_they_write_each_other_off() {
+    for writes_off in [false, true] {
+        let mut fleet = foldable(&Limits::default());
+        (0..3).for_each(|node| fleet.leave(node));
+        for node in 0..3 {
+            fleet.start(node);
+            for absent in fleet.nodes[node].absent_keepers().iter().filter(|_| writes_off) {
+                fleet.nodes[node].forget_node(absent).unwrap();
+            }
+            for _ in 0..3 {
+                fleet.incrby(node, "k", 1000);
+                fleet.deploy(node);
+            }
+            fleet.leave(node);
         }
-        fleet.leave(node);
+        (0..3).for_each(|node| fleet.start(node));
+        fleet.settle();
+        assert_eq!(fleet.everywhere("k").unwrap(), "9111");
     }
-    (0..3).for_each(|node| fleet.start(node));
+}
+
+#[test]
+fn a_contribution_that_was_reset_while_it_grew_takes_no_fold() {
+    let mut fleet = Fleet::new(3);
+    fleet.incrby(0, "k", 5);
+    fleet.flush();
+    fleet.isolate(1);
+    fleet.del(1, "k");
+    fleet.incrby(1, "k", 100);
+    fleet.pass(10);
+    fleet.fill(0, "others", 5);
+    fleet.incrby(0, "k", 1);
+    fleet.incrby(0, "k", 10);
+    fleet.flush();
+    fleet.link(0, 1);
+    fleet.link(1, 2);
     fleet.settle();
-    assert_eq!(fleet.everywhere("k").unwrap(), "9111");
+    (0..2).for_each(|node| fleet.deploy(node));
+    fleet.incrby(2, "k", 1000);
+    fleet.settle();
+    assert_eq!(fleet.everywhere("k").unwrap(), "1111");
+}
+
+#[test]
+fn lives_of_a_single_node_do_not_add_up_however_short_they_are() {
+    let mut fleet = Fleet::new(1);
+    for life in 1..=50 {
+        assert_eq!(fleet.incrby(0, "k", 1), life);
+        fleet.leave(0);
+        fleet.restore(0);
+        fleet.meet(0);
+    }
+    assert_eq!((fleet.rows(0, "k"), fleet.nodes[0].stats().origins), (2, 1));
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::fleet::{FORGETTING_ROUNDS, Fleet};
 use crate::dot::Owner;
+use crate::error::{Error, TryAgain};
 use crate::limits::MAX_UNSAVED_BYTES;
 
 fn absent(fleet: &Fleet, node: usize) -> Vec<String> {
@@ -109,6 +110,11 @@ fn an_old_deadline_removes_no_key_that_was_given_a_later_one() {
         } else {
             fleet.restore(0);
             fleet.rounds(3);
+            let now = fleet.now;
+            assert_eq!(
+                fleet.nodes[0].replica.sadd(Owner::SHARED, b"k", &[b"early"], now),
+                Err(Error::TryAgain(TryAgain::NotReady))
+            );
             fleet.meet(0);
         }
         fleet.settle();
@@ -131,6 +137,24 @@ fn nodes_that_leave_together_wait_for_each_others_files_until_one_is_written_off
     let name = fleet.members[0].node.clone();
     fleet.nodes[1].forget_node(&name).unwrap();
     assert!(absent(&fleet, 1).is_empty());
+}
+
+#[test]
+fn the_only_file_of_a_fleet_brings_nothing_back_after_it_was_written_off() {
+    let mut fleet = Fleet::new(2);
+    fleet.set(0, "k", "v");
+    fleet.leave(1);
+    fleet.restart_knowing(1, &[0]);
+    fleet.files[1].is_open = true;
+    fleet.settle();
+    fleet.leave(0);
+    let name = fleet.members[0].node.clone();
+    fleet.nodes[1].forget_node(&name).unwrap();
+    fleet.del(1, "k");
+    fleet.rounds(FORGETTING_ROUNDS);
+    assert!(fleet.nodes[1].is_lasting(), "so joiners take a snapshot, with the numbers of forgotten origins");
+    fleet.start(0);
+    assert_eq!(fleet.everywhere("k"), None);
 }
 
 #[test]
@@ -159,4 +183,14 @@ fn a_disk_that_hangs_does_not_fill_the_memory() {
     let journal = fleet.nodes[0].take_journal();
     assert!(journal.has_gap());
     assert_eq!(journal.into_pages().flatten().count(), 0);
+}
+
+#[test]
+fn a_node_with_a_broken_disk_takes_over_from_no_leaver() {
+    let mut fleet = Fleet::new(2);
+    fleet.rounds(FORGETTING_ROUNDS);
+    fleet.crash(1);
+    let (leaver, now) = (fleet.members[1].clone(), fleet.now);
+    fleet.nodes[0].handle_member_gone(&leaver, headcount_cluster::GoneReason::Left, now);
+    assert_eq!(absent(&fleet, 0), ["n1"]);
 }
