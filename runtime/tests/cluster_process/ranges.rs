@@ -115,3 +115,17 @@ fn a_client_finds_whichever_runs() {
     let answer = ask.args(["ask", "--cluster", "test", &plan.address, "PING"]).output().unwrap();
     assert_eq!(String::from_utf8_lossy(&answer.stdout), "PONG\n", "{answer:?}");
 }
+
+#[test]
+fn a_lone_process_takes_the_port_of_the_latest_file() {
+    let (folder, (plan, first)) = (tempfile::tempdir().unwrap(), same("127.0.0.1", 2));
+    let plan = plan.flags(&["--data-dir", folder.path().to_str().unwrap()]);
+    for (mut node, score) in [(plan.start(), 1), (plan.start(), 2)] {
+        node.ask(&format!("SET score {score}"));
+        node.signal(Signal::TERM);
+        assert!(node.exit().success());
+    }
+    let mut node = plan.start();
+    sees(&mut node, first + 1, Some("up"));
+    assert_eq!(node.ask("GET score"), ["\"2\""]);
+}

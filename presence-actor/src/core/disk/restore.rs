@@ -109,6 +109,8 @@ impl Restore {
             let (state, raw) = (&mut self.state, &before[..before.len() - rest.len()]);
             let author = state.replica.intern(origin);
             state.replica.apply(author, seq, &op, raw, self.now);
+            // Later writes get later stamps, also when the wall clock has gone back.
+            let _ = state.replica.clock.observe(op.stamp, self.now);
             state.note_homed_write();
             if let Action::Settled { through } = op.action {
                 self.settled.insert(origin, through);

@@ -478,7 +478,10 @@ impl State {
             let state = self.origins.get(ix);
             let Standing::Hidden { since } = self.origins.standing(ix) else { continue };
             let origin = state.origin;
-            if !state.member && age.since(since) > self.limits.grace {
+            // A file may lack the end of an origin that the peers have forgotten, and so do not report.
+            if !state.member && self.peers.values().any(|peer| peer.retired.contains_key(&origin)) {
+                self.handle_gone(&[origin], GoneReason::Reported, now);
+            } else if !state.member && age.since(since) > self.limits.grace {
                 self.handle_gone(&[origin], GoneReason::GraceOver, now);
             }
         }
