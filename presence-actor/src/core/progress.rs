@@ -21,6 +21,11 @@ impl State {
         self.peers.values().filter(|peer| peer.applied >= seq).count()
     }
 
+    /// Whether every ready peer in reach has applied this node's operations up to `seq`.
+    pub(crate) fn has_spread(&self, seq: u64) -> bool {
+        self.peers_in_reach().all(|peer| !peer.ready || peer.applied >= seq)
+    }
+
     /// This node's operations that the slowest peer in reach has not confirmed; when there is none, the slowest of all.
     pub fn unconfirmed(&self) -> u64 {
         let is_anybody_in_reach = self.peers_in_reach().next().is_some();

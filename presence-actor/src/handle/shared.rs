@@ -173,6 +173,12 @@ impl Shared {
         self.read(|state, _| holds(state))
     }
 
+    /// Waits until every ready peer in reach has what this node has written so far, for `subscribe_wait` at most.
+    pub async fn spread(&self) {
+        let (seq, wait) = self.read(|state, _| (state.written(), state.limits().subscribe_wait));
+        self.wait_until(wait, |state| state.has_spread(seq)).await;
+    }
+
     /// Waits until as many peers confirmed as are wanted, or fails with how many did in time.
     pub(super) async fn wait_for_peers(
         &self,

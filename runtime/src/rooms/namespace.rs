@@ -267,12 +267,16 @@ impl Namespace {
 
     /// Does with the chosen sockets of all nodes what was ordered, and waits until it is done.
     pub(super) async fn change(&self, to: To, order: Order) -> Result<(), RoomsError> {
-        let value = envelope::seal(&order);
+        let (value, is_join) = (envelope::seal(&order), matches!(order, Order::Join { .. }));
         // This node's sockets do not wait for the network.
         let here = self.carry_out(order, &Bytes::new());
         let is_local = matches!(&to, To::Nodes(nodes) if nodes.is_empty());
+        let has_joined = is_join && here.sockets > 0;
         let done =
             if is_local { here } else { here.and(self.requests().ask_bytes_of(to, &self.topic, value.into())?).await };
+        if has_joined {
+            self.directory.spread().await;
+        }
         if done.failures.is_empty() {
             return Ok(());
         }
@@ -298,6 +302,13 @@ impl Namespace {
                     let round = Some((Arc::clone(&seat.id), Arc::clone(&round)));
                     let packet = Packet { payload: packet.clone(), from: from.clone(), round };
                     seat.mailbox.push(SocketEvent::Packet(packet));
+                });
+            }
+            order @ Order::Join { .. } => {
+                let (done, namespace) = (self.carry_out(order, &packet), Arc::clone(self));
+                tokio::spawn(async move {
+                    namespace.directory.spread().await;
+                    owed.give(envelope::seal(&done).into());
                 });
             }
             order => {

@@ -122,7 +122,8 @@ impl Selection {
         self.by.namespace.ask(self.choice, self.from, to, &packet, within).await
     }
 
-    /// Puts them into rooms. Returns when they are in them on every node, so that a packet to the rooms reaches them.
+    /// Puts them into rooms. Returns when they are in them on every node, so that a packet of any live node to the
+    /// rooms reaches them. That takes a round trip from their node to the slowest other, and `subscribe_wait` at most.
     ///
     /// # Errors
     /// [`RoomsError::BadName`]; [`RoomsError::NotAll`], [`RoomsError::Request`], [`RoomsError::Presence`].

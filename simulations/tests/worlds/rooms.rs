@@ -106,3 +106,19 @@ fn each_side_of_a_partition_goes_on_and_a_death_ends_the_wait_for_replies() {
         assert_eq!(heard(world, "c"), ["first", "together", "be silent"]);
     });
 }
+
+#[test]
+fn when_a_join_has_returned_the_packets_of_every_node_reach_the_socket() {
+    Simulation::of(NAMES).node(serve).run(|world| {
+        world.start_all();
+        world.until("all sockets are there", LONG, |world| NAMES.iter().all(|node| sockets(world, node).len() == 3));
+        world.slow_link("b", "c", secs(1) / 5..secs(1) / 5);
+        // The socket is on another node than the caller, and then on the caller's own.
+        for caller in ["a", "b"] {
+            let (joiner, sender, room) = (world.node(caller), world.node("c"), move || format!("room of {caller}"));
+            world.on(caller, async move |_| joiner.rooms("/").await.unwrap().to("b").join(room()).await.unwrap());
+            world.on("c", async move |_| sender.rooms("/").await.unwrap().to(room()).broadcast(caller).await.unwrap());
+        }
+        world.until("both have arrived", secs(2), |world| heard(world, "b") == ["a", "b"]);
+    });
+}
