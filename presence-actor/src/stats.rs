@@ -38,6 +38,10 @@ pub struct Stats {
     pub disk_behind_seconds: u64,
     /// Gauge: nodes with a `data_dir` that ended without handing their data over, and have not come back.
     pub disks_absent: usize,
+    /// Gauge: hosted actors on this node, matchmakers included.
+    pub actors: usize,
+    /// Counter: bytes that hosted actors have saved here.
+    pub actor_saved_bytes: u64,
     /// Counter: operations written here.
     pub local_ops: u64,
     /// Counter: operations of peers applied here.

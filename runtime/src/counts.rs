@@ -91,5 +91,8 @@ pub(crate) fn of(NodeStats { presence, cluster }: &NodeStats) -> Vec<Count> {
             "The time since this node's file was last up to date.",
         disks_absent = presence.disks_absent => headcount_disks_absent
             "Nodes with a data_dir that ended without handing their data over, and have not come back.",
+        actors = presence.actors => headcount_actors "Hosted actors on this node, matchmakers included.",
+        actor_saved_bytes = presence.actor_saved_bytes => headcount_actor_saved_bytes_total
+            "Bytes that the actors of this node have saved. They go to every node.",
     }
 }

@@ -123,6 +123,8 @@
 //! - `disk`: a node's file in `data_dir`
 //! - `rooms`: [`Rooms`], the sockets of all nodes by rooms, and [`Emitter`], which reaches them from outside
 //! - `socketio`: `HeadcountAdapter`, for servers of the crate `socketioxide`
+//! - `site`: a node's lease and threads; `lock`: [`Lock`]; `ranking`: [`Ranking`]
+//! - [`actors`]: hosted actors, and matchmaking
 //! - [`node`]: [`Node`] and its builder; `backend/redis/node.rs`: the same over a Redis
 //! - `counts`: the names of a node's counters and gauges; `figures`: its metrics
 //! - `console`: what an operator asks, also from afar by a [`RemoteConsole`]
@@ -133,6 +135,7 @@
 //! The data and the topics live in the crate `headcount-presence`, membership and links in `headcount-cluster`. This
 //! crate exports all that their users need.
 
+pub mod actors;
 #[cfg(feature = "redis")]
 pub mod backend;
 mod clients;
@@ -146,10 +149,13 @@ pub mod disk;
 mod figures;
 #[cfg(feature = "http")]
 mod http;
+mod lock;
 mod names;
 pub mod node;
+mod ranking;
 mod requests;
 mod rooms;
+mod site;
 #[cfg(feature = "socketioxide")]
 mod socketio;
 mod start;
@@ -178,11 +184,13 @@ pub use headcount_presence::{
 };
 #[cfg(feature = "http")]
 pub use http::LastWarnings;
+pub use lock::Lock;
 pub use names::Names;
 pub use node::{
     ClusterPresence, LeaveReport, MemberEvent, Members, Node, NodeBuilder, NodeError, NodeStats, Ready, ReadyBy,
     SaveError, StopReason,
 };
+pub use ranking::{Ranked, Ranking};
 pub use requests::{Asked, Replies, RequestError, Requests, ServeError, Serving};
 pub use rooms::{
     Acks, Emitter, Packet, RoomChange, RoomChanges, Rooms, RoomsError, Selection, Socket, SocketEvent, SocketInfo,

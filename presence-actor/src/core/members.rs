@@ -128,6 +128,11 @@ impl State {
         self.view_changed();
     }
 
+    /// Whether more than half of the members are Up, this node included.
+    pub fn sees_most(&self) -> bool {
+        2 * self.peers.values().filter(|peer| peer.up).count() >= self.peers.len()
+    }
+
     /// Tells peers that these origins are Gone.
     pub(crate) fn tell_gone(&mut self, origins: &[Origin], reason: GoneReason) {
         let gone = origins.iter().map(|origin| (*origin, self.held_ms(*origin))).collect();

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use super::stream::Watch;
 use crate::args::Arg;
 use crate::error::Result;
-use crate::handle::HasHandle;
+use crate::handle::{ClusterPresence, HasHandle};
 use crate::store::watches::Selector;
 
 /// Watching keys, for handles of a node and of [`LocalPresence`](crate::LocalPresence).
@@ -47,6 +47,23 @@ pub trait Watching: HasHandle {
 }
 
 impl<T: HasHandle> Watching for T {}
+
+/// For parts of the node for which a gap costs much more than a long queue.
+#[doc(hidden)]
+impl ClusterPresence {
+    pub fn watch_with_queue(&self, key: &[u8], queue: usize) -> Result<Watch> {
+        self.start_with_queue(Selector::Key(key.into()), queue)
+    }
+
+    pub fn watch_prefix_with_queue(&self, prefix: &[u8], queue: usize) -> Result<Watch> {
+        self.start_with_queue(Selector::Prefix(prefix.into()), queue)
+    }
+
+    fn start_with_queue(&self, selector: Selector, queue: usize) -> Result<Watch> {
+        let (id, mailbox) = self.shared().write(|state, now| state.replica.watch_with_queue(&selector, queue, now))?;
+        Ok(Watch::new(selector, id, mailbox, Arc::downgrade(self.shared())))
+    }
+}
 
 fn start(presence: &impl HasHandle, selector: Selector) -> Result<Watch> {
     let shared = presence.handle().shared();

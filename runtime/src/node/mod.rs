@@ -5,12 +5,14 @@
 
 mod builder;
 mod fleet;
+mod game;
 mod members;
 mod outcome;
 mod save;
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -29,6 +31,7 @@ use crate::config::Config;
 use crate::disk::Saver;
 use crate::requests::{Exchange, Requests};
 use crate::rooms::{Namespaces, Rooms, RoomsError, Store};
+use crate::site::Site;
 
 /// How long a graceful leave may take: half for writes that peers have not confirmed yet, half for the goodbyes.
 pub const LEAVE_DEADLINE: Duration = Duration::from_secs(10);
@@ -47,6 +50,7 @@ pub struct Node {
     pub(crate) shared: Arc<Shared>,
     pub(crate) exchange: Arc<Exchange>,
     pub(crate) namespaces: Arc<Namespaces>,
+    pub(crate) site: Arc<Site>,
     pub(crate) view: Arc<View>,
     pub(crate) saver: Option<Saver>,
     pub(crate) orders: mpsc::Sender<Order>,
@@ -154,6 +158,8 @@ impl Node {
     /// peers the writes that they have not confirmed, and hands its keys to other homes. Then it says goodbye, so that
     /// its peers drop at once what it owned. With a `data_dir` it then brings its file up to date.
     ///
+    /// A node that hosts actors hands them over before all that, within four more seconds.
+    ///
     /// When the future is dropped after its first poll, the node goes on leaving.
     pub async fn leave(self) -> LeaveReport {
         let (report, reported) = oneshot::channel();
@@ -190,7 +196,10 @@ impl Node {
 
     /// Counters and gauges. Those of the cluster layer are at most one gossip interval old.
     pub fn stats(&self) -> NodeStats {
-        NodeStats { presence: self.shared.read(|state, _| state.stats()), cluster: self.view.cluster.lock().clone() }
+        let mut presence = self.shared.read(|state, _| state.stats());
+        presence.actors = self.site.actors.load(Ordering::Relaxed);
+        presence.actor_saved_bytes = self.site.saved_bytes.load(Ordering::Relaxed);
+        NodeStats { presence, cluster: self.view.cluster.lock().clone() }
     }
 
     /// A hash over all replicated data, hidden rows included: two nodes have the same digest exactly when they hold the

@@ -114,6 +114,11 @@ impl Exchange {
         self.carrier.ask(to, name, &topic, &parts);
     }
 
+    /// Hands this node's own receiver a message that wants no reply.
+    pub(crate) fn tell_itself(self: &Arc<Self>, name: &str, value: Bytes) {
+        self.receive(self.me.clone(), None, &topic_of(name), Question { number: 0, within_ms: u64::MAX }, value);
+    }
+
     /// The other nodes that serve a name, by name.
     pub(crate) fn others(&self, name: &str) -> Vec<NodeId> {
         self.carrier.nodes(&topic_of(name))

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use headcount_cluster::{Cluster, ClusterConfig, ClusterEvent, World};
 use headcount_presence::Limits;
@@ -24,6 +25,7 @@ pub(super) struct Joined {
     pub(super) events: mpsc::Receiver<ClusterEvent>,
     pub(super) state: State,
     pub(super) file: Option<DataFile>,
+    pub(super) detection_time: Duration,
 }
 
 impl Joining {
@@ -38,7 +40,7 @@ impl Joining {
 
     /// A `simulated` folder stands in for the one in `data_dir`.
     pub(super) async fn join(self, world: World, simulated: Option<Box<dyn Folder>>) -> Result<Joined, NodeError> {
-        let (seed, now) = (world.rng_seed, world.clock.now());
+        let (seed, now, detection_time) = (world.rng_seed, world.clock.now(), self.cluster.detection_time());
         // Restarts without a gap leave the latest data under later ports of a range.
         let name = self.cluster.node.clone();
         let written_at = |port| SystemFolder::written_at(self.data_dir.as_deref()?, &format!("{name}:{port}"));
@@ -46,7 +48,7 @@ impl Joining {
         let Some(data_dir) = self.data_dir else {
             let (cluster, events) = Cluster::join(bound).await?;
             let state = State::clustered(&cluster.me(), self.limits, cluster.clock().now(), seed);
-            return Ok(Joined { cluster, events, state, file: None });
+            return Ok(Joined { cluster, events, state, file: None, detection_time });
         };
         let folder = match simulated {
             Some(folder) => folder,
@@ -55,6 +57,6 @@ impl Joining {
         let mut restore = Restore::new(bound.config.node.clone(), self.limits, now, seed);
         let file = disk::read(folder, &bound.config, &mut restore).await?;
         let (cluster, events) = Cluster::join(bound).await?;
-        Ok(Joined { state: restore.finish(&cluster.me()), cluster, events, file: Some(file) })
+        Ok(Joined { state: restore.finish(&cluster.me()), cluster, events, file: Some(file), detection_time })
     }
 }

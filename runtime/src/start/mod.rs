@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use actix::Actor;
 use headcount_cluster::World;
+use headcount_presence::ClusterPresence;
 use headcount_presence::actor::PresenceActor;
 use headcount_presence::handle::Shared;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -26,6 +27,7 @@ use self::runner::Runner;
 use crate::disk::{Folder, Writer};
 use crate::node::{Node, NodeBuilder, NodeError, StopReason, View};
 use crate::requests::{Exchange, Links};
+use crate::site::{Site, Threads};
 
 impl NodeBuilder {
     /// Starts the node on a thread of its own. Returns when the node listens and has asked its seeds once;
@@ -83,7 +85,7 @@ async fn run(
         () = started.closed() => return,
         starting = Box::pin(joining) => starting,
     };
-    let Joined { cluster, events, state, file } = match starting {
+    let Joined { cluster, events, state, file, detection_time } = match starting {
         Ok(joined) => joined,
         Err(error) => return drop(started.send(Err(error))),
     };
@@ -92,18 +94,21 @@ async fn run(
     let shared = Shared::attended(state, cluster.clock());
     let (saver, _writing) = file.map(|file| Writer::spawn(me.node.clone(), Arc::clone(&shared), file)).unzip();
     let (tell, told) = mpsc::unbounded_channel();
-    let exchange = Exchange::new(me.node, limits, Arc::new(Links(Arc::clone(&shared))));
+    let exchange = Exchange::new(me.node.clone(), limits, Arc::new(Links(Arc::clone(&shared))));
     let hearing = Arc::clone(&exchange);
     PresenceActor::new(Arc::clone(&shared), events, tell, move |arrival| hearing.hear(arrival)).start();
     shared.wake();
     // An actor that is dropped before its first turn would begin as it is dropped, when the timers have gone.
     tokio::task::yield_now().await;
     let (ready, stopped) = (watch::Sender::new(None), watch::Sender::new(None));
+    let (presence, threads) = (ClusterPresence::new(&shared), Threads::new(outside.is_none()));
+    let site = Arc::new(Site::new(&me, presence, Arc::clone(&exchange), threads, detection_time));
     // The thread's own handle: it neither keeps the node running nor can end it.
     let node = Node {
         shared,
         exchange,
         saver,
+        site,
         namespaces: Arc::default(),
         view: Arc::new(View::new(&cluster)),
         orders: mpsc::channel(1).0,
@@ -123,6 +128,7 @@ async fn run(
     } else if started.send(Ok(Node { orders, ..node.clone() })).is_ok() {
         runner.follow(told, ordered, gossip_interval).await;
     }
+    node.site.close();
     node.exchange.close();
     node.shared.write(|state, _| state.close());
 }

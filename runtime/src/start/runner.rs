@@ -97,7 +97,8 @@ impl Runner {
     }
 
     async fn leave(self) -> LeaveReport {
-        let Node { shared, exchange, .. } = &self.node;
+        let Node { shared, exchange, site, .. } = &self.node;
+        site.leave().await;
         let (finished_by, flushed_by) = (Instant::now() + FINISH_DEADLINE, Instant::now() + LEAVE_DEADLINE / 2);
         // Clients make requests, and the handlers of requests make calls: so they finish in this order.
         if let Some(clients) = self.clients {

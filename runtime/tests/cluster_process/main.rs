@@ -5,6 +5,7 @@
 //! looked for in each answer on the way. When something fails, the logs of all processes of the test are shown.
 //!
 //! - `process`: one `headcount node`, and the addresses for it
+//! - `actors`: hosts of an actor that are killed or stopped
 //! - `ask`: the console of a node that runs elsewhere
 //! - `commands`: what is written on one node is read on the others
 //! - `joining`: seeds, dead or alive, and who is refused
@@ -29,6 +30,7 @@
 // All of this is test code, its helpers too.
 #![allow(clippy::unwrap_used)]
 
+mod actors;
 mod ask;
 mod commands;
 mod demo;

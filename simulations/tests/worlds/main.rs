@@ -4,6 +4,7 @@
 //! - `joining`, `leaving`, `death`, `partition`: who comes and goes, and what happens to rows
 //! - `deploy`: starts and rolling restarts
 //! - `disks`: fleets that lose their power
+//! - `actors`: hosted actors, matchmaking, locks and rankings
 //! - `mistakes`: what a story gets wrong, told at its line
 //! - `plans`: each kind of fault, on the stage
 //! - `servers`: servers of a user's own
@@ -15,6 +16,7 @@
 // All of this is test code, its helpers too.
 #![allow(clippy::unwrap_used)]
 
+mod actors;
 mod cold_seeds;
 mod death;
 mod deploy;

@@ -17,6 +17,15 @@ use crate::store::watches::{Selector, WatchId};
 impl Replica {
     /// Adds a watcher. Returns its number and its queue.
     pub(crate) fn watch(&mut self, selector: &Selector, now: WallMs) -> Result<(WatchId, Arc<Mailbox<WatchEvent>>)> {
+        self.watch_with_queue(selector, self.limits.watcher_queue, now)
+    }
+
+    pub(crate) fn watch_with_queue(
+        &mut self,
+        selector: &Selector,
+        queue: usize,
+        now: WallMs,
+    ) -> Result<(WatchId, Arc<Mailbox<WatchEvent>>)> {
         self.check_open()?;
         self.limits.check_key(selector.bytes())?;
         let (count, limit) = (self.keyspace.watches.count() + 1, self.limits.max_watches);
@@ -24,7 +33,7 @@ impl Replica {
             return Err(Error::TooMany { what: "watches", count, limit, name: "max_watches" });
         }
         self.tell_expired(now);
-        let mailbox = Arc::new(Mailbox::new(self.limits.watcher_queue));
+        let mailbox = Arc::new(Mailbox::new(queue));
         let id = self.keyspace.watches.add(selector, Arc::clone(&mailbox));
         // What the newcomer does not see any more it is not told of.
         self.keyspace.watches.advance_expired(now);

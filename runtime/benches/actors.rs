@@ -1,0 +1,188 @@
+//! What hosted actors, queues and rankings cost, beside plain `actix` and plain requests in the same run.
+//!
+//! `cargo bench -p headcount --bench actors`. All nodes are in this process, on loopback.
+
+#![allow(clippy::disallowed_methods)] // it measures real time
+
+#[allow(dead_code)] // the rest is for the other benchmarks
+mod measure;
+
+use std::hint::black_box;
+use std::time::{Duration, Instant};
+
+use actix::{Actor, Context, Handler, Message};
+use futures::StreamExt as _;
+use headcount::actors::{Actors, Calls, Here, Hosted, Hosting};
+use headcount::{Asked, Bytes, Node, Presence as _};
+use measure::{MILLION, ROUNDS, median, resident};
+use serde::{Deserialize, Serialize};
+
+struct Sum(u64);
+
+#[derive(Message, Serialize, Deserialize)]
+#[rtype(result = "u64")]
+struct Add(u64);
+
+impl Actor for Sum {
+    type Context = Context<Self>;
+}
+
+impl Handler<Add> for Sum {
+    type Result = u64;
+
+    fn handle(&mut self, Add(amount): Add, _: &mut Context<Self>) -> u64 {
+        self.0 += amount;
+        self.0
+    }
+}
+
+impl Hosted for Sum {
+    type Saved = u64;
+    type Event = ();
+
+    fn calls(calls: &mut Calls<Self>) {
+        calls.on::<Add>("add");
+    }
+
+    fn begin(_: Here<Self>, saved: Option<u64>) -> Self {
+        Self(saved.unwrap_or(0))
+    }
+
+    fn save(&self) -> u64 {
+        self.0
+    }
+}
+
+#[tokio::main(worker_threads = 2)]
+async fn main() {
+    // First, while no freed memory can be used again.
+    idle().await;
+    asks().await;
+    queue().await;
+    fail_over().await;
+    ranking().await;
+}
+
+fn sums(node: &Node) -> Actors<Sum> {
+    node.actors("sum")
+}
+
+async fn hosts(count: usize) -> (Vec<Node>, Vec<Hosting>) {
+    let (mut nodes, mut hostings) = (Vec::new(), Vec::new());
+    for name in 0..count {
+        let node = measure::start(&name.to_string(), nodes.first()).await;
+        hostings.push(sums(&node).host().await.expect("a host"));
+        nodes.push(node);
+    }
+    (nodes, hostings)
+}
+
+async fn create(node: &Node, count: usize) {
+    let create = async |id: usize| drop(sums(node).create(id.to_string()).await.expect("an actor"));
+    futures::stream::iter(0..count).for_each_concurrent(500, create).await;
+}
+
+async fn until(is_so: impl AsyncFn() -> bool) -> Duration {
+    let start = Instant::now();
+    while !is_so().await {
+        assert!(start.elapsed() < Duration::from_mins(1), "it never came true");
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    start.elapsed()
+}
+
+async fn idle() {
+    let ((nodes, _hostings), start) = (hosts(1).await, Instant::now());
+    create(&nodes[0], 100_000).await;
+    println!("100,000 idle actors: begun in {:.2?}; the process has {} MB", start.elapsed(), resident() / MILLION);
+    nodes.into_iter().for_each(Node::kill);
+}
+
+/// The median of calls one after the other, in microseconds.
+async fn micros<T>(once: impl AsyncFn() -> T) -> f64 {
+    let mut delays = Vec::new();
+    for _ in 0..3000 {
+        let start = Instant::now();
+        once().await;
+        delays.push(start.elapsed().as_secs_f64() * 1e6);
+    }
+    median(delays)
+}
+
+async fn asks() {
+    let (tell, told) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        let system = actix::System::new();
+        tell.send(system.block_on(async { Sum(0).start() })).expect("a caller");
+        system.run()
+    });
+    let (plain, (nodes, _hostings)) = (told.recv().expect("an address"), hosts(1).await);
+    let other = measure::start("other", nodes.first()).await;
+    other.ready().await.expect("a ready node");
+    let _serving = nodes[0].requests().serve_bytes("echo", async |asked: Asked<Bytes>| asked.value).await;
+    let (near, far, requests) =
+        (sums(&nodes[0]).create("a").await.expect("an actor"), sums(&other).get("a"), other.requests());
+    let mut rounds = Vec::new();
+    for _ in 0..3 * ROUNDS {
+        rounds.push([
+            micros(async || near.ask(Add(1)).await.expect("a reply")).await,
+            micros(async || plain.send(Add(1)).await.expect("a reply")).await,
+            micros(async || far.ask(Add(1)).await.expect("a reply")).await,
+            micros(async || requests.ask_bytes("0", "echo", "1").await.expect("a reply")).await,
+        ]);
+    }
+    let [near, plain, far, bytes] = [0, 1, 2, 3].map(|at| median(rounds.iter().map(|round| round[at]).collect()));
+    println!("ask on the host: {near:.1} us; plain actix across threads {plain:.1} us; {:.2} times", near / plain);
+    println!("ask from another node: {far:.1} us; ask_bytes {bytes:.1} us; {:.2} times", far / bytes);
+    nodes.into_iter().chain([other]).for_each(Node::kill);
+}
+
+async fn queue() {
+    for seats in [2, 10] {
+        let (nodes, _hostings) = hosts(3).await;
+        create(&nodes[0], 30).await;
+        let (start, mut players) = (Instant::now(), tokio::task::JoinSet::new());
+        for player in 0..10_000 {
+            let pool = sums(&nodes[player % 3]).pool("ranked", seats);
+            players.spawn(
+                async move { pool.queue(player.to_string(), 1500 + player as i32 % 50).await.expect("a match") },
+            );
+        }
+        players.join_all().await;
+        println!("10,000 players on three nodes are in running matches of {seats} after {:.2?}", start.elapsed());
+        nodes.into_iter().for_each(Node::kill);
+    }
+}
+
+async fn fail_over() {
+    let (mut nodes, _hostings) = hosts(3).await;
+    create(&nodes[0], 3000).await;
+    let lost = nodes[2].stats().presence.actors;
+    nodes.remove(2).kill();
+    let lease = until(async || nodes[0].presence().scard("headcount:leases:1").await == Ok(2)).await;
+    let rest = until(async || nodes.iter().map(|node| node.stats().presence.actors).sum::<usize>() == 3000).await;
+    println!("a killed host's lease ends after {lease:.2?}, and its {lost} actors run {rest:.2?} later");
+    nodes.into_iter().for_each(Node::kill);
+}
+
+async fn ranking() {
+    let (node, players) =
+        (measure::start("a", None).await, (0..MILLION).map(|at| format!("player-{at}")).collect::<Vec<_>>());
+    for (at, player) in players.iter().enumerate() {
+        node.presence().hset("wins", player, at * 7919 % 100_003).await.expect("a write");
+    }
+    let start = Instant::now();
+    let wins = node.ranking("wins").await.expect("a ranking");
+    println!("a million players are sorted in {:.2?}", start.elapsed());
+    let each = |what: &str, call: &dyn Fn(&str)| {
+        let start = Instant::now();
+        (0..100_000).for_each(|at| call(&players[at * 104_729 % players.len()]));
+        println!("  {what}: {:.2?}", start.elapsed() / 100_000);
+    };
+    each("place", &|player| drop(black_box(wins.place(player))));
+    each("around, 5 on each side", &|player| drop(black_box(wins.around(player, 5))));
+    each("hincrby, then place", &|player| {
+        measure::now(node.presence().hincrby("wins", player, 1)).expect("a write");
+        black_box(wins.place(player));
+    });
+}

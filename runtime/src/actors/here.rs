@@ -1,0 +1,161 @@
+//! What a hosted actor has of the fleet.
+
+use std::any::Any;
+use std::cell::{Cell as Flag, RefCell};
+use std::fmt;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use headcount_cluster::NodeId;
+use headcount_presence::{ClusterPresence, Error};
+use tokio::time::Instant;
+
+use super::cell::Cell;
+use super::seating::Seating;
+use super::wire::News;
+use super::{Actors, Hosted};
+use crate::ranking::award::award;
+use crate::site::Backoff;
+
+/// What a host gives all its actors.
+pub(super) type Data = Arc<dyn Any + Send + Sync>;
+
+/// An actor's place in the fleet. [`Hosted::begin`] gets it, and clones are cheap.
+pub struct Here<A: Hosted>(pub(super) Rc<Place<A>>);
+
+pub(super) struct Place<A: Hosted> {
+    pub(super) cell: Arc<Cell<A>>,
+    pub(super) seating: RefCell<Seating>,
+    pub(super) wants_save: Flag<bool>,
+    pub(super) saved_at: Flag<Option<Instant>>,
+    /// Handlers that have yet to reply.
+    pub(super) owed: Flag<u32>,
+    data: Data,
+    has_warned: Flag<bool>,
+}
+
+/// A reply that an actor owes. The actor does not move meanwhile.
+pub(super) struct Owing<A: Hosted>(Here<A>);
+
+impl<A: Hosted> Here<A> {
+    pub(super) fn new(cell: Arc<Cell<A>>, seating: Seating, data: Data) -> Self {
+        let (wants_save, saved_at, owed, has_warned) = Default::default();
+        Self(Rc::new(Place { cell, seating: RefCell::new(seating), wants_save, saved_at, owed, data, has_warned }))
+    }
+
+    /// The actor's id.
+    pub fn id(&self) -> &str {
+        &self.0.cell.id
+    }
+
+    /// A number that is 1 at first, and higher on each later host. A database can refuse writes with a lower one.
+    pub fn epoch(&self) -> u64 {
+        self.0.cell.claim().epoch
+    }
+
+    /// The name of the node that runs the actor.
+    pub fn node(&self) -> &NodeId {
+        &self.0.cell.kind.site.me
+    }
+
+    /// Sends an event to the actor's players and followers, on all nodes.
+    pub fn emit(&self, event: &A::Event) {
+        if self.0.cell.may_act() {
+            let json = serde_json::to_vec(event).map_err(|error| error.to_string());
+            let sent = json
+                .and_then(|json| self.0.cell.kind.publish(self.id(), &News::Event, &json).map_err(|it| it.to_string()));
+            self.warn_once("an event was not sent", sent);
+        }
+    }
+
+    /// Asks for a save. The host saves when the handler has returned, or a second after its last save.
+    pub fn save(&self) {
+        if !self.0.wants_save.replace(true) {
+            self.0.cell.wake();
+        }
+    }
+
+    /// The name of the pool that has made this match.
+    pub fn pool(&self) -> Option<String> {
+        self.0.seating.borrow().pool.clone()
+    }
+
+    /// The players that have a seat, by name; also those that it waits for.
+    pub fn players(&self) -> Vec<String> {
+        self.0.seating.borrow().players()
+    }
+
+    /// Whether new players may take free seats. A match of a queue begins closed, every other actor open.
+    pub fn set_open(&self, is_open: bool) {
+        self.0.seating.borrow_mut().set_open(is_open);
+        self.0.cell.wake();
+    }
+
+    /// Gives a player points in a [ranking](crate::Ranking::award), once for this actor on whatever host. It tries again
+    /// while nodes come and go.
+    pub fn award(&self, ranking: &str, player: &str, points: i64) -> impl Future<Output = Result<i64, Error>> + use<A> {
+        let (presence, birth) = (self.presence(), self.0.cell.claim().birth);
+        let (ranking, player, mut backoff) = (ranking.to_owned(), player.to_owned(), Backoff::default());
+        async move {
+            loop {
+                match award(&presence, &ranking, &player, &birth, points).await {
+                    Err(Error::TryAgain(_) | Error::OutcomeUnknown | Error::NotConfirmed { .. }) => {
+                        backoff.wait().await;
+                    }
+                    outcome => return outcome,
+                }
+            }
+        }
+    }
+
+    /// The data and topics of the node.
+    pub fn presence(&self) -> ClusterPresence {
+        ClusterPresence::new(self.0.cell.kind.site.presence.shared())
+    }
+
+    /// Other actors, as [`Node::actors`](crate::Node::actors) gives them.
+    pub fn actors<B: Hosted>(&self, kind: &str) -> Actors<B> {
+        Actors::new(&self.0.cell.kind.site, kind)
+    }
+
+    /// What this host has passed to [`Actors::host_with`], if it is of this type.
+    pub fn data<T: Any>(&self) -> Option<&T> {
+        self.0.data.downcast_ref()
+    }
+
+    pub(super) fn owe(&self) -> Owing<A> {
+        self.0.owed.update(|owed| owed + 1);
+        Owing(self.clone())
+    }
+
+    pub(super) fn warn_once(&self, what: &str, outcome: Result<(), String>) {
+        if let Err(reason) = outcome
+            && !self.0.has_warned.replace(true)
+        {
+            let (kind, id) = (&self.0.cell.kind.name, self.id());
+            tracing::warn!(node = %self.node(), "{what} for the actor {id:?} of {kind:?}, which goes on without a further warning: {reason}");
+        }
+    }
+}
+
+impl<A: Hosted> Drop for Owing<A> {
+    fn drop(&mut self) {
+        let place = &self.0.0;
+        place.owed.update(|owed| owed - 1);
+        if place.owed.get() == 0 {
+            place.cell.wake();
+        }
+    }
+}
+
+impl<A: Hosted> Clone for Here<A> {
+    fn clone(&self) -> Self {
+        Self(Rc::clone(&self.0))
+    }
+}
+
+impl<A: Hosted> fmt::Debug for Here<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Here").field("id", &self.id()).finish_non_exhaustive()
+    }
+}

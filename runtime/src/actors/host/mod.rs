@@ -1,0 +1,154 @@
+//! A node as a host of one kind: a task on the node's thread that makes its actors agree with the claims.
+//!
+//! The task decides only which ids to look at: those with a claim that changed, with an actor that left, or all after a
+//! lease has ended. What failed or had an unknown outcome is looked at again.
+//!
+//! - `reception`: calls that arrive; `settling`: what follows from one claim
+
+mod reception;
+mod settling;
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use futures::{FutureExt as _, StreamExt as _};
+use headcount_presence::{Error, Watch, WatchEvent};
+use tokio::sync::{Mutex, mpsc};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio_util::sync::CancellationToken;
+
+use self::reception::Creation;
+use super::cell::{Cells, Wish};
+use super::here::Data;
+use super::kind::Kind;
+use super::{ActorError, Hosted};
+use crate::requests::{ServeError, Serving};
+use crate::site::lease::Term;
+
+/// Claims that a host changes at a time.
+const BATCH: usize = 500;
+
+const TICK: Duration = Duration::from_millis(50);
+
+/// How long an actor that moves may take for the replies that it owes, and then for what it waits for.
+const FINISH: Duration = Duration::from_secs(1);
+
+/// Changes of claims that may wait. After more, the host reads all claims.
+const CHANGES: usize = 1 << 17;
+
+struct Host<A: Hosted> {
+    kind: Arc<Kind>,
+    cells: Arc<Cells<A>>,
+    data: Data,
+    stop: CancellationToken,
+    exits: mpsc::UnboundedSender<Arc<str>>,
+    /// The terms that claims name and that had a lease then.
+    terms: RefCell<BTreeSet<Box<str>>>,
+    in_minority_at: Cell<Option<Instant>>,
+}
+
+/// Ids to look at, each with the time since which it has been unsettled.
+type Unsettled = BTreeMap<Arc<str>, Instant>;
+
+/// What tells a host of work.
+struct Inputs {
+    claims: Watch,
+    creations: mpsc::Receiver<Creation>,
+    exits: mpsc::UnboundedReceiver<Arc<str>>,
+}
+
+/// Hosts a kind until `stop`, and then hands its actors over.
+pub(super) async fn host<A: Hosted>(kind: Arc<Kind>, data: Data, stop: CancellationToken) -> Result<(), ActorError> {
+    let (site, cells) = (Arc::clone(&kind.site), Cells::<A>::of(&kind));
+    let (create, creations) = mpsc::channel(site.exchange.limits().max_handled_requests.max(1));
+    let claims = site.presence.watch_prefix_with_queue(kind.key("actor", "").as_bytes(), CHANGES)?;
+    let serving = site.exchange.serve(&kind.served, reception::receiver(Arc::clone(&cells), create)).await;
+    let serving = serving.map_err(|error| match error {
+        ServeError::AlreadyServed { .. } => ActorError::invalid(format!("this node hosts {:?} already", kind.name)),
+        ServeError::NameTooLong { .. } => ActorError::invalid(error),
+        ServeError::Closed => Error::Closed.into(),
+    })?;
+    let (hosting, turn) = (site.hosts.token(), site.part(&kind.name, || Mutex::new(())));
+    site.threads.of_node.spawn(async move || {
+        // An earlier host of this kind may still be handing its actors over.
+        let _turn = turn.lock().await;
+        let (exit, exits) = mpsc::unbounded_channel();
+        let host =
+            Host { kind, cells, data, stop, exits: exit, terms: RefCell::default(), in_minority_at: Cell::default() };
+        tokio::select! {
+            biased;
+            () = host.dismiss_at_stop(serving) => {}
+            () = host.run(Inputs { claims, creations, exits }) => {}
+        }
+        drop(hosting);
+    });
+    Ok(())
+}
+
+impl<A: Hosted> Host<A> {
+    async fn dismiss_at_stop(&self, serving: Serving) {
+        self.stop.cancelled().await;
+        drop(serving);
+        for wish in [Wish::Finish, Wish::Move, Wish::Vanish] {
+            self.cells.by_id.read().values().for_each(|cell| cell.wish(wish));
+            sleep(FINISH).await;
+        }
+        std::future::pending::<()>().await;
+    }
+
+    async fn run(&self, Inputs { mut claims, mut creations, mut exits }: Inputs) {
+        let (mut now, mut later, mut asked) = (Unsettled::new(), Unsettled::new(), Vec::new());
+        let (mut term, mut ticks) = (None, interval(TICK));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        while !(self.stop.is_cancelled() && self.cells.by_id.read().is_empty() && now.is_empty() && later.is_empty()) {
+            tokio::select! {
+                biased;
+                _ = ticks.tick() => {
+                    now.append(&mut later);
+                    self.in_minority_at.update(|at| self.is_in_minority().then(Instant::now).or(at));
+                    if self.have_terms_changed(&mut term) {
+                        self.note(None, &mut claims, &mut now);
+                    }
+                }
+                1.. = creations.recv_many(&mut asked, BATCH) => {}
+                Some(id) = exits.recv() => drop(now.insert(id, Instant::now())),
+                Some(event) = claims.next() => self.note(Some(event), &mut claims, &mut now),
+                () = tokio::task::yield_now(), if !now.is_empty() => {}
+            }
+            // Not together with the settling, which would take a new claim for one without an actor.
+            join_all(asked.drain(..).map(|creation| self.create(creation))).await;
+            now.extend(std::iter::from_fn(|| exits.try_recv().ok()).map(|id| (id, Instant::now())));
+            while let Some(Some(event)) = claims.next().now_or_never() {
+                self.note(Some(event), &mut claims, &mut now);
+            }
+            let batch = std::iter::from_fn(|| now.pop_first()).take(BATCH);
+            let settle = async |(id, since): (Arc<str>, Instant)| {
+                (self.settle(&id, since).await != Ok(true)).then_some((id, since))
+            };
+            later.extend(join_all(batch.map(settle)).await.into_iter().flatten());
+        }
+    }
+
+    /// Whether this node has a new term, or another's has ended.
+    fn have_terms_changed(&self, own: &mut Option<Arc<Term>>) -> bool {
+        let before = std::mem::replace(own, self.kind.site.term());
+        let is_new = own.as_ref().is_some_and(|own| before.is_none_or(|before| before.name != own.name));
+        self.terms.borrow_mut().extract_if(.., |term| !self.kind.site.sees_lease(term)).count() > 0 || is_new
+    }
+
+    /// Notes the id of a changed claim, or all ids.
+    fn note(&self, event: Option<WatchEvent>, claims: &mut Watch, ids: &mut Unsettled) {
+        let mut note = |id: Arc<str>| _ = ids.entry(id).or_insert_with(Instant::now);
+        let changes = if let Some(WatchEvent::Change(change)) = event {
+            vec![change]
+        } else {
+            self.cells.by_id.read().keys().cloned().for_each(&mut note);
+            claims.current().unwrap_or_default()
+        };
+        let prefix = self.kind.key("actor", "").len();
+        changes.iter().filter_map(|change| str::from_utf8(&change.key[prefix..]).ok()).for_each(|id| note(id.into()));
+    }
+}

@@ -1,0 +1,64 @@
+//! Calls that arrive at a host. They go straight to a mailbox, and the actor's thread decodes them.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use headcount_cluster::codec;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use crate::actors::Hosted;
+use crate::actors::cell::{Cells, Turn};
+use crate::actors::wire::{Call, Verdict};
+use crate::requests::{Heard, Incoming, Owed, Receiver};
+
+/// A call to begin an actor.
+pub(super) struct Creation {
+    pub(super) id: Arc<str>,
+    /// What it begins from.
+    pub(super) save: Bytes,
+    pub(super) owed: Owed,
+}
+
+pub(super) fn receiver<A: Hosted>(cells: Arc<Cells<A>>, create: mpsc::Sender<Creation>) -> Receiver {
+    Arc::new(move |heard| {
+        let Heard::Request(Incoming { value: request, owed, deadline, .. }) = heard else { return };
+        let mut rest = &request[..];
+        let Ok((id, call)) = codec::take::<(&str, Call<'_>)>(&mut rest) else {
+            return Verdict::Invalid("the host does not know this call; it is probably older".to_owned())
+                .give(owed, &[]);
+        };
+        let value = request.slice_ref(rest);
+        match call {
+            Call::Message(name) => match cells.calls.by_name(name) {
+                Ok(serve) => queue(&cells, id, owed, deadline, move |turn, owed| serve(turn, &value, owed)),
+                Err(verdict) => verdict.give(owed, &[]),
+            },
+            Call::Seat(call, player) => {
+                let player = player.to_owned();
+                queue(&cells, id, owed, deadline, move |mut turn, owed| {
+                    if turn.seat(call, &player) { Verdict::Done } else { Verdict::NoSeat }.give(owed, &[]);
+                });
+            }
+            Call::Create => match create.try_reserve() {
+                Ok(place) => place.send(Creation { id: id.into(), save: value, owed }),
+                Err(_) => Verdict::Later("its host begins many other actors".to_owned()).give(owed, &[]),
+            },
+        }
+    })
+}
+
+fn queue<A: Hosted>(
+    cells: &Cells<A>,
+    id: &str,
+    owed: Owed,
+    deadline: Instant,
+    serve: impl FnOnce(Turn<'_, A>, Owed) + Send + 'static,
+) {
+    let Some(cell) = cells.get(id) else { return Verdict::moving().give(owed, &[]) };
+    cell.push(Box::new(move |turn| match turn {
+        Ok(turn) if Instant::now() < deadline => serve(turn, owed),
+        Ok(_) => Verdict::Later("it was busy".to_owned()).give(owed, &[]),
+        Err(verdict) => verdict.give(owed, &[]),
+    }));
+}

@@ -1,0 +1,101 @@
+//! Which parties of a queue make a match: they fill it exactly, and their ratings are close enough for each of them.
+
+/// Parties beyond the number of seats that are tried together with one. It bounds the work for those that fit nowhere.
+const LOOKAHEAD: usize = 16;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Party {
+    pub(super) seats: usize,
+    pub(super) size: usize,
+    pub(super) rating: i32,
+    /// By how much the ratings in its match may differ.
+    pub(super) tolerance: u32,
+}
+
+/// Groups of indices. Among equal ratings, parties that have waited longer go first.
+pub(super) fn groups(parties: &[Party]) -> Vec<Vec<usize>> {
+    let mut order: Vec<usize> = (0..parties.len()).collect();
+    order.sort_by_key(|at| (parties[*at].seats, parties[*at].rating, !parties[*at].tolerance));
+    let (mut is_free, mut groups) = (vec![true; parties.len()], Vec::new());
+    for (place, lowest) in order.iter().enumerate() {
+        if !is_free[*lowest] {
+            continue;
+        }
+        let Party { seats, rating, tolerance, .. } = parties[*lowest];
+        let is_near = |at: &usize| parties[*at].seats == seats && parties[*at].rating.abs_diff(rating) <= tolerance;
+        let near: Vec<usize> = order[place..]
+            .iter()
+            .copied()
+            .take_while(is_near)
+            .filter(|at| is_free[*at])
+            .take(seats + LOOKAHEAD)
+            .collect();
+        let players = near.iter().scan(0, |players, at| {
+            *players += parties[*at].size;
+            Some(*players)
+        });
+        let mut ends = players.enumerate().filter(|(_, players)| *players >= seats);
+        if let Some(group) = ends.find_map(|(highest, _)| fill(parties, &near[..=highest])) {
+            for at in &group {
+                is_free[*at] = false;
+            }
+            groups.push(group);
+        }
+    }
+    groups
+}
+
+/// A group of the first of these parties and others that accept the span of all.
+fn fill(parties: &[Party], near: &[usize]) -> Option<Vec<usize>> {
+    let (lowest, span) = (parties[near[0]], parties[near[0]].rating.abs_diff(parties[*near.last()?].rating));
+    let mut missing = lowest.seats.checked_sub(lowest.size)?;
+    // For each number of seats, the party that was the first to complete it.
+    let mut completed_by: Vec<Option<usize>> = vec![None; missing + 1];
+    for at in near[1..].iter().filter(|at| parties[**at].tolerance >= span) {
+        let size = parties[*at].size;
+        for seats in (size..=missing).rev() {
+            if seats == size || completed_by[seats - size].is_some() {
+                completed_by[seats].get_or_insert(*at);
+            }
+        }
+    }
+    let mut group = vec![near[0]];
+    while missing > 0 {
+        let at = completed_by[missing]?;
+        group.push(at);
+        missing -= parties[at].size;
+    }
+    group[1..].reverse();
+    Some(group)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn suits(parties: &[Party], group: &[usize]) -> bool {
+        let each = || group.iter().map(|at| parties[*at]);
+        let is_content = |one: Party| each().all(|a| each().all(|b| a.rating.abs_diff(b.rating) <= one.tolerance));
+        each().map(|party| party.size).sum::<usize>() == 4 && each().all(is_content)
+    }
+
+    proptest! {
+        #[test]
+        fn each_group_suits_its_parties_and_none_is_left_unmade(
+            drawn in prop::collection::vec((1..=4_usize, -20..20, 0..40_u32), 0..10),
+        ) {
+            let party = |(size, rating, tolerance)| Party { seats: 4, size, rating, tolerance };
+            let parties: Vec<Party> = drawn.into_iter().map(party).collect();
+            let groups = groups(&parties);
+            let left: Vec<usize> = (0..parties.len()).filter(|at| !groups.concat().contains(at)).collect();
+            prop_assert_eq!(left.len() + groups.concat().len(), parties.len());
+            prop_assert!(groups.iter().all(|group| suits(&parties, group)));
+            for chosen in 0..1_u32 << left.len() {
+                let group: Vec<usize> = (0..left.len()).filter(|bit| chosen >> bit & 1 == 1).map(|at| left[at]).collect();
+                prop_assert!(!suits(&parties, &group), "{group:?}");
+            }
+        }
+    }
+}

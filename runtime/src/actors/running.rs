@@ -1,0 +1,130 @@
+//! An actor's task.
+//!
+//! Timers pass no mailbox. So the task looks at the lease before each poll of the actor's whole future, and the mailbox
+//! does before each job. Only a future inside the actor's context can reach the actor: that is the [`Driver`].
+
+use std::cell::Cell as Flag;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use actix::dev::ContextFut;
+use actix::{ActorContext as _, AsyncContext as _};
+use bytes::Bytes;
+use futures::FutureExt as _;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use super::cell::{Cell, Exit, Wish};
+use super::driver::{Driver, Steering};
+use super::here::Data;
+use super::kind::ENDED;
+use super::seating::Seating;
+use super::wire::News;
+use super::{Here, Hosted};
+
+/// An actor that panics within this time has failed to go on from its save.
+const PROBATION: Duration = Duration::from_secs(5);
+
+/// All that an actor begins from. Dropping it tells the host that the actor has left.
+pub(super) struct Run<A: Hosted> {
+    pub(super) cell: Arc<Cell<A>>,
+    pub(super) save: Bytes,
+    pub(super) data: Data,
+    /// How many runs in a row have failed before this one.
+    pub(super) failures: u8,
+    pub(super) exits: mpsc::UnboundedSender<Arc<str>>,
+}
+
+struct Running<A: Hosted> {
+    future: ContextFut<A, actix::Context<A>>,
+    here: Here<A>,
+    steering: Rc<Steering>,
+}
+
+impl<A: Hosted> Run<A> {
+    pub(super) fn start(self) {
+        let cell = Arc::clone(&self.cell);
+        cell.kind.site.actors.fetch_add(1, Ordering::Relaxed);
+        cell.kind.site.threads.of_actor(&cell.id).spawn(move || self.into_task());
+    }
+
+    fn into_task(mut self) -> impl Future<Output = ()> {
+        let (began, mut running) = (Instant::now(), None);
+        std::future::poll_fn(move |context| {
+            let polled = catch_unwind(AssertUnwindSafe(|| self.poll(&mut running, context))).unwrap_or_else(|panic| {
+                let words =
+                    panic.downcast_ref::<&str>().copied().or(panic.downcast_ref::<String>().map(String::as_str));
+                Poll::Ready(Err(format!("it panicked: {}", words.unwrap_or("without words"))))
+            });
+            let exit = std::task::ready!(polled).unwrap_or_else(|words| {
+                let is_of_message = running.as_ref().is_some_and(|running| running.steering.is_in_job.get());
+                let failures = if is_of_message || began.elapsed() > PROBATION { 0 } else { self.failures + 1 };
+                Exit::Failed(words.into(), failures)
+            });
+            running = None;
+            self.cell.note_exit(exit);
+            Poll::Ready(())
+        })
+    }
+
+    fn poll(&mut self, running: &mut Option<Running<A>>, context: &mut Context<'_>) -> Poll<Result<Exit, String>> {
+        let (wish, epoch) = match self.cell.poll_wish(context.waker()) {
+            Some((Wish::Vanish, _)) => return Poll::Ready(Ok(Exit::Vanished)),
+            Some(wanted) => wanted,
+            None => {
+                self.cell.turn_away();
+                return Poll::Pending;
+            }
+        };
+        let Running { future, here, steering } = match running {
+            Some(running) => running,
+            None => running.insert(self.begin(epoch).map_err(|error| format!("its save cannot be read: {error}"))?),
+        };
+        steering.wish.set(wish);
+        // The other side of a split has replaced its save, and its line in the pool's list.
+        here.0.seating.borrow_mut().has_changed |= steering.epoch.replace(epoch) != epoch;
+        if future.poll_unpin(context).is_pending() {
+            return if steering.has_moved.get() { Poll::Ready(Ok(Exit::Moved)) } else { Poll::Pending };
+        }
+        let Cell { kind, id, .. } = &*self.cell;
+        if !self.cell.may_act() {
+            return Poll::Ready(Ok(Exit::Vanished));
+        }
+        // Where these fail, the removal of the claim says the same.
+        drop(kind.save(&self.cell.claim(), ENDED));
+        here.pool().inspect(|pool| kind.list(pool, id, None));
+        drop(kind.publish(id, &News::Ended { failure: None }, &[]));
+        Poll::Ready(Ok(Exit::Ended))
+    }
+
+    fn begin(&mut self, epoch: u64) -> serde_json::Result<Running<A>> {
+        let save = std::mem::take(&mut self.save);
+        let (seating, saved) = Seating::parse(&save)?;
+        let here = Here::new(Arc::clone(&self.cell), seating, Arc::clone(&self.data));
+        let actor = A::begin(here.clone(), saved.map(serde_json::from_slice).transpose()?);
+        let (has_moved, is_in_job) = Default::default();
+        let steering = Rc::new(Steering { wish: Flag::new(Wish::Run), epoch: Flag::new(epoch), has_moved, is_in_job });
+        let mut ctx = actix::Context::new();
+        ctx.spawn(Driver::new(here.clone(), Rc::clone(&steering)));
+        Ok(Running { future: ctx.into_future(actor), here, steering })
+    }
+}
+
+impl<A: Hosted> Drop for Run<A> {
+    fn drop(&mut self) {
+        self.cell.note_exit(Exit::Vanished);
+        self.cell.kind.site.actors.fetch_sub(1, Ordering::Release);
+        drop(self.exits.send(Arc::clone(&self.cell.id)));
+    }
+}
+
+impl<A: Hosted> Drop for Running<A> {
+    fn drop(&mut self) {
+        // Otherwise `actix` would poll once more, and tell an actor that only moves that it has stopped.
+        self.future.ctx().terminate();
+    }
+}

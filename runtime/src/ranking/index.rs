@@ -1,0 +1,120 @@
+//! The order of a hash's fields, kept by a watch.
+//!
+//! A task follows the watch, and each reader first applies what still waits: so a reader sees its own writes.
+
+use std::cmp::Reverse;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use headcount_presence::integer::integer;
+use headcount_presence::{Change, ClusterPresence, Error, Watch, WatchEvent};
+use indexset::BTreeSet;
+use parking_lot::Mutex;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::Ranked;
+
+/// Changes that may wait: all that arrive while a large order is built.
+const QUEUE: usize = 1 << 20;
+
+/// Changes that the task applies before other tasks run.
+const SLICE: usize = 256;
+
+pub(super) struct Follower {
+    index: Arc<Mutex<Index>>,
+    _task: AbortOnDropHandle<()>,
+}
+
+struct Index {
+    watch: Watch,
+    order: Order,
+    /// Of the task. Readers poll the watch with it, so that they do not take the task's place.
+    waker: Waker,
+}
+
+type Entry = (Reverse<i64>, Bytes);
+
+pub(super) struct Order(BTreeSet<Entry>);
+
+impl Follower {
+    #[allow(clippy::unused_async)] // `OnceCell` takes a future
+    pub(super) async fn start(presence: &ClusterPresence, key: &str) -> Result<Self, Error> {
+        let mut watch = presence.watch_with_queue(key.as_bytes(), QUEUE)?;
+        let index = Arc::new(Mutex::new(Index { order: Order::of(&mut watch), watch, waker: Waker::noop().clone() }));
+        let followed = Arc::clone(&index);
+        let task = tokio::spawn(poll_fn(move |context| {
+            let mut index = followed.lock();
+            index.waker.clone_from(context.waker());
+            index.catch_up(SLICE);
+            Poll::Pending
+        }));
+        Ok(Self { index, _task: AbortOnDropHandle::new(task) })
+    }
+
+    pub(super) fn read<T>(&self, read: impl FnOnce(&Order) -> T) -> T {
+        let mut index = self.index.lock();
+        index.catch_up(QUEUE);
+        read(&index.order)
+    }
+}
+
+impl Index {
+    fn catch_up(&mut self, most: usize) {
+        for _ in 0..most {
+            match self.watch.poll_next_unpin(&mut Context::from_waker(&self.waker)) {
+                Poll::Ready(Some(WatchEvent::Change(change))) => self.order.apply(&change),
+                Poll::Ready(Some(_)) => self.order = Order::of(&mut self.watch),
+                Poll::Ready(None) | Poll::Pending => return,
+            }
+        }
+        self.waker.wake_by_ref();
+    }
+}
+
+impl Order {
+    fn of(watch: &mut Watch) -> Self {
+        let fields = watch.current().unwrap_or_default().into_iter();
+        let mut entries: Vec<Entry> = fields.filter_map(|field| entry(&field, field.new.as_ref())).collect();
+        entries.sort_unstable();
+        Self(entries.into_iter().collect())
+    }
+
+    fn apply(&mut self, change: &Change) {
+        if let Some(old) = entry(change, change.old.as_ref()) {
+            self.0.remove(&old);
+        }
+        if let Some(new) = entry(change, change.new.as_ref()) {
+            self.0.insert(new);
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(super) fn place_of(&self, points: i64) -> usize {
+        self.0.rank(&(Reverse(points), Bytes::new())) + 1
+    }
+
+    pub(super) fn position_of(&self, points: i64, player: Bytes) -> Option<usize> {
+        let entry = (Reverse(points), player);
+        self.0.contains(&entry).then(|| self.0.rank(&entry))
+    }
+
+    pub(super) fn stretch(&self, from: usize, count: usize) -> Vec<Ranked> {
+        let entries = (from..self.len()).take(count).filter_map(|at| self.0.get_index(at));
+        let ranked = |(Reverse(points), player): &Entry| Ranked {
+            place: self.place_of(*points),
+            player: String::from_utf8_lossy(player).into_owned(),
+            points: *points,
+        };
+        entries.map(ranked).collect()
+    }
+}
+
+fn entry(change: &Change, value: Option<&Bytes>) -> Option<Entry> {
+    Some((Reverse(integer(value?).ok()?), change.field.clone()?))
+}

@@ -1,0 +1,83 @@
+//! Where tasks run that are not `Send`: the node's own on its thread, and actors on threads of their own, because a slow
+//! handler would silence the node. In a simulated world all share the machine's thread, and stand still with it.
+
+use std::num::NonZeroUsize;
+use std::sync::OnceLock;
+use std::thread;
+
+use tokio::sync::mpsc;
+use tokio::task::{JoinSet, LocalSet};
+use tokio_util::sync::CancellationToken;
+
+type Start = Box<dyn FnOnce(&mut JoinSet<()>) + Send>;
+
+pub(crate) struct Threads {
+    pub(crate) of_node: Spawner,
+    /// Each is started with its first actor.
+    of_actors: Vec<OnceLock<Spawner>>,
+    ended: CancellationToken,
+}
+
+/// Starts tasks on one thread, from any. They end with the node.
+#[derive(Clone)]
+pub(crate) struct Spawner(mpsc::UnboundedSender<Start>);
+
+impl Threads {
+    /// To be called on the node's thread.
+    pub(crate) fn new(is_simulated: bool) -> Self {
+        let ((of_node, starts), ended) = (mpsc::unbounded_channel(), CancellationToken::new());
+        tokio::task::spawn_local(run(starts, ended.clone()));
+        let count = if is_simulated { 0 } else { thread::available_parallelism().map_or(1, NonZeroUsize::get) };
+        Self { of_node: Spawner(of_node), of_actors: vec![OnceLock::new(); count], ended }
+    }
+
+    /// The thread of an actor. It is always the same, so that two runs of it on this node cannot overlap.
+    pub(crate) fn of_actor(&self, id: &str) -> &Spawner {
+        let hash = xxhash_rust::xxh3::xxh3_64(id.as_bytes()) as usize;
+        let Some(index) = hash.checked_rem(self.of_actors.len()) else { return &self.of_node };
+        self.of_actors[index].get_or_init(|| {
+            self.start().unwrap_or_else(|error| {
+                tracing::error!("no thread for actors could be started, so they share the node's: {error}");
+                self.of_node.clone()
+            })
+        })
+    }
+
+    fn start(&self) -> std::io::Result<Spawner> {
+        let ((spawner, starts), ended) = (mpsc::unbounded_channel(), self.ended.clone());
+        let (tell, told) = std::sync::mpsc::channel();
+        thread::Builder::new().name("headcount-actors".to_owned()).spawn(move || {
+            match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+                Ok(runtime) => {
+                    drop(tell);
+                    LocalSet::new().block_on(&runtime, run(starts, ended));
+                }
+                Err(error) => drop(tell.send(error)),
+            }
+        })?;
+        told.recv().map_or(Ok(Spawner(spawner)), Err)
+    }
+
+    pub(super) fn close(&self) {
+        self.ended.cancel();
+    }
+}
+
+impl Spawner {
+    pub(crate) fn spawn<F: Future<Output = ()> + 'static>(&self, make: impl FnOnce() -> F + Send + 'static) {
+        // It fails when the node has ended.
+        drop(self.0.send(Box::new(|tasks| drop(tasks.spawn_local(make())))));
+    }
+}
+
+async fn run(mut starts: mpsc::UnboundedReceiver<Start>, ended: CancellationToken) {
+    let mut tasks = JoinSet::new();
+    loop {
+        tokio::select! {
+            biased;
+            () = ended.cancelled() => return,
+            Some(_) = tasks.join_next() => {}
+            Some(start) = starts.recv() => start(&mut tasks),
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! An actor with a clock, on three processes. Each is this executable again, and all append its ticks to one file.
+
+use std::fs::{self, File};
+use std::io::Write as _;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use actix::{Actor, AsyncContext as _, Context};
+use headcount::actors::{Calls, Here, Hosted};
+use rustix::process::Signal;
+
+use crate::process::{Node, Plan, free_address};
+
+/// Makes the test a host: its number, the addresses of all, and the file, with blanks between them.
+const HOST: &str = "HOST_OF_A_CLOCK";
+
+struct Clock {
+    here: Here<Self>,
+    ticks: u64,
+}
+
+impl Actor for Clock {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        ctx.run_interval(Duration::from_millis(20), |Self { here, ticks }, _| {
+            *ticks += 1;
+            let line = format!("{} {} {ticks}\n", here.epoch(), here.node());
+            here.data::<File>().unwrap().write_all(line.as_bytes()).unwrap();
+            here.save();
+        });
+    }
+}
+
+impl Hosted for Clock {
+    type Saved = u64;
+    type Event = ();
+
+    fn calls(_: &mut Calls<Self>) {}
+
+    fn begin(here: Here<Self>, saved: Option<u64>) -> Self {
+        Self { here, ticks: saved.unwrap_or(0) }
+    }
+
+    fn save(&self) -> u64 {
+        self.ticks
+    }
+}
+
+#[tokio::main]
+async fn host(words: &str) {
+    let words: Vec<&str> = words.splitn(5, ' ').collect();
+    let (name, addresses) = (words[0], &words[1..4]);
+    let node = headcount::Node::builder(name).listen(addresses[name.parse::<usize>().unwrap()]);
+    let node = node.seeds(addresses.iter().copied()).start().await.unwrap();
+    let clocks = node.actors::<Clock>("clock");
+    let _hosting = clocks.host_with(File::options().append(true).open(words[4]).unwrap()).await.unwrap();
+    clocks.create("only").await.unwrap();
+    eprintln!("it hosts");
+    // Until the test has ended.
+    std::io::stdin().lines().for_each(drop);
+}
+
+/// Waits for a hundred more ticks. Gives epoch, node and count of all.
+fn more_ticks(file: &Path) -> Vec<[usize; 3]> {
+    let tick =
+        |line: &str| line.strip_suffix('\n')?.split(' ').flat_map(str::parse).collect::<Vec<_>>().try_into().ok();
+    let read = || fs::read_to_string(file).unwrap().split_inclusive('\n').filter_map(tick).collect::<Vec<_>>();
+    let (before, since) = (read().len(), Instant::now());
+    while read().len() < before + 100 {
+        assert!(since.elapsed() < Duration::from_mins(1), "no process runs the actor");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    read()
+}
+
+#[test]
+fn an_actor_outlives_sigstop_and_sigkill_and_ticks_in_one_place() {
+    if let Ok(words) = std::env::var(HOST) {
+        return host(&words);
+    }
+    let (file, addresses) = (tempfile::NamedTempFile::new().unwrap(), [(); 3].map(|()| free_address()).join(" "));
+    let hosts = ["0", "1", "2"].map(|name| {
+        let mut command = Command::new(std::env::current_exe().unwrap());
+        command.args(["an_actor_outlives_sigstop", "--nocapture"]);
+        command.env(HOST, format!("{name} {addresses} {}", file.path().display()));
+        Node::spawn(Plan::new(name), command)
+    });
+    for host in &hosts {
+        host.logs("it hosts");
+    }
+    let ticking = || &hosts[more_ticks(file.path()).last().unwrap()[1]];
+    let first = ticking();
+    first.stop();
+    ticking();
+    first.signal(Signal::CONT);
+    ticking().signal(Signal::KILL);
+
+    let ticks = more_ticks(file.path());
+    let runs: Vec<_> = ticks.chunk_by(|a, b| a[..2] == b[..2]).collect();
+    // SIGSTOP may come in the middle of a tick, which the woken process then finishes.
+    let late = runs.windows(2).filter(|pair| pair[1][0][0] <= pair[0][0][0]).map(|pair| pair[1].len());
+    assert!(late.sum::<usize>() <= 1, "{runs:?}");
+    assert!(runs.len() >= 3 && runs[1..].iter().all(|run| run[0][2] > 1), "each goes on from a save: {runs:?}");
+}

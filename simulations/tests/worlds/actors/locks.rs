@@ -1,0 +1,78 @@
+//! Locks that open when their node is gone.
+
+use headcount::HomeRequires::Majority;
+use headcount::{Lock, Node, Presence as _};
+use headcount_simulations::World;
+use tokio::time::{sleep, timeout};
+
+use super::tally::{NODES, fleet, outcome, play, spawn, story};
+use crate::reading::{secs, value};
+
+async fn lock(node: Node) -> Lock {
+    node.lock("boss").await.unwrap()
+}
+
+#[test]
+fn holders_take_turns_and_each_reads_what_the_last_wrote() {
+    story(|world| {
+        let append = async |node: Node| {
+            for _ in 0..10 {
+                let _lock = lock(node.clone()).await;
+                let text = node.presence().get("text").await.unwrap().unwrap_or_default();
+                sleep(secs(1) / 50).await;
+                node.presence().set("text", [&text[..], b"x"].concat()).await.unwrap();
+            }
+        };
+        for task in NODES.map(|node| spawn(world, node, append)) {
+            outcome(world, task);
+        }
+        world.run_for(secs(1));
+        assert_eq!(value(world, "n0", "text"), Some("x".repeat(30)));
+    });
+}
+
+#[test]
+fn a_lock_stays_while_its_node_lives_and_opens_when_that_is_gone() {
+    let leave = |world: &mut World, node: &str| drop(world.leave(node));
+    for (end, seconds) in [(World::crash as fn(&mut World, &str), 7), (World::pause, 7), (leave, 1)] {
+        story(|world| {
+            let first = spawn(world, "n0", lock);
+            let (_held, next) = (outcome(world, first), spawn(world, "n1", lock));
+            world.run_for(secs(8));
+            assert!(!next.is_finished());
+            end(world, "n0");
+            world.until("the lock opens", secs(seconds), |_| next.is_finished());
+        });
+    }
+}
+
+#[test]
+fn with_majority_a_holder_that_is_cut_off_knows_before_the_next_has_the_lock() {
+    play(fleet(1, Majority), |world| {
+        let first = spawn(world, "n0", lock);
+        let (held, next) = (outcome(world, first), spawn(world, "n1", lock));
+        world.partition(&["n0"], &["n1", "n2"]);
+        let _next = outcome(world, next);
+        world.on("n0", async move |_| {
+            assert!(!held.is_held());
+            held.lost().await;
+        });
+    });
+}
+
+#[test]
+fn a_caller_that_stops_waiting_at_any_step_leaves_the_lock_open() {
+    story(|world| {
+        for node in NODES {
+            let task = spawn(world, node, async |node| {
+                for ms in 0..20 {
+                    drop(timeout(secs(ms) / 1000, node.try_lock("boss")).await);
+                    sleep(secs(1) / 5).await;
+                    assert!(node.try_lock("boss").await.unwrap().is_some(), "after {ms} ms");
+                    sleep(secs(1) / 10).await;
+                }
+            });
+            outcome(world, task);
+        }
+    });
+}

@@ -1,0 +1,186 @@
+//! Hosts that die, stand still, are cut off or leave.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use futures::future::join_all;
+use headcount::HomeRequires::{Any, Majority};
+use headcount::Presence as _;
+use headcount_simulations::{Simulation, seeds};
+
+use super::tally::{
+    Do, NODES, acting, all, ask, assert_one_run_at_a_time, create, fleet, on, outcome, play, spawn, story, tallies,
+    times,
+};
+use crate::reading::{secs, set};
+
+#[test]
+fn the_actors_of_a_dead_host_go_on_from_their_saves_and_no_other_moves() {
+    for (seed, requires) in seeds(0..2).zip([Any, Majority].into_iter().cycle()) {
+        play(fleet(seed, requires), |world| {
+            let [host, other, _] = create(world, "a");
+            let beside = (0..12).filter(|id| create(world, &id.to_string())[0] == host).count();
+            ask(world, other, "a", Do::Add(7)).unwrap();
+            let follower = spawn(world, other, async |node| all(tallies(&node).get("a").follow().await.unwrap()).await);
+            world.run_for(secs(1));
+            world.power_off(host);
+            world.until("they go on", secs(7), |_| times("started") == 13 + beside + 1);
+            assert_eq!(ask(world, other, "a", Do::Add(1)), Ok(8));
+            on(world, other, async |tallies| tallies.get("a").tell(Do::Stop).unwrap());
+            assert!(outcome(world, follower).ends_with(&["gap".into(), "8".into()]));
+            assert_eq!(times("started"), 13 + beside + 1);
+        });
+    }
+}
+
+#[test]
+fn a_woken_host_runs_neither_timers_nor_messages_of_an_actor_that_has_moved() {
+    for (seed, requires) in seeds(0..4).zip([Any, Majority].into_iter().cycle()) {
+        play(fleet(seed, requires), |world| {
+            let [host, other, _] = create(world, "a");
+            world.pause(host);
+            on(world, other, async |tallies| tallies.get("a").tell(Do::Mark("waiting".into())).unwrap());
+            world.run_for(secs(14));
+            assert_eq!(ask(world, other, "a", Do::Add(1)), Ok(1));
+            world.resume(host);
+            assert_eq!(ask(world, host, "a", Do::Add(1)), Ok(2));
+            world.run_for(secs(8));
+            assert_one_run_at_a_time();
+            assert_eq!((times("started"), times("mark waiting")), (2, 0));
+        });
+    }
+}
+
+#[test]
+fn a_lone_host_that_stood_still_goes_on_from_memory() {
+    play(fleet(1, Any).nodes(1), |world| {
+        create(world, "a");
+        world.pause("n0");
+        world.run_for(secs(14));
+        world.resume("n0");
+        assert_eq!((ask(world, "n0", "a", Do::Add(1)), times("started")), (Ok(1), 1));
+    });
+}
+
+#[test]
+fn with_majority_a_host_that_is_cut_off_stops_before_the_next_begins_and_stays_so_after_the_heal() {
+    for seed in seeds(0..4) {
+        play(fleet(seed, Majority), |world| {
+            let [host, others @ ..] = create(world, "a");
+            world.partition(&[host], &others);
+            world.run_for(secs(5 + 2 * (seed % 5)));
+            world.heal();
+            world.run_for(secs(10));
+            assert_eq!(acting(world, "a").len(), 1);
+            assert_one_run_at_a_time();
+        });
+    }
+}
+
+#[test]
+fn after_a_split_the_actor_of_the_larger_side_stays() {
+    for seed in seeds(0..4) {
+        play(fleet(seed, Any), |world| {
+            let mut nodes = create(world, "a");
+            nodes.rotate_left(seed as usize % 2);
+            let [lone, others @ ..] = nodes;
+            world.partition(&[lone], &others);
+            world.run_for(secs(12));
+            assert_eq!((ask(world, others[0], "a", Do::Add(5)), ask(world, lone, "a", Do::Add(9))), (Ok(5), Ok(9)));
+            let larger = &acting(world, "a") - &set(&[lone]);
+            world.heal();
+            world.run_for(secs(10));
+            assert_eq!(acting(world, "a"), larger);
+            assert_eq!(NODES.map(|node| ask(world, node, "a", Do::Read)), [Ok(5), Ok(5), Ok(5)]);
+        });
+    }
+}
+
+#[test]
+fn hosts_that_restart_in_turn_fail_no_call_and_lose_no_count() {
+    for (seed, requires) in seeds(0..2).zip([Any, Majority].into_iter().cycle()) {
+        play(fleet(seed, requires).nodes(4), |world| {
+            let is_over = Rc::new(Cell::new(false));
+            let (told, asked) = (Rc::clone(&is_over), tallies(&world.node("n3")));
+            let count = async move |id: u64| {
+                let actor = asked.create(id.to_string()).await.unwrap();
+                for count in (1..).take_while(|_| !told.get()) {
+                    assert_eq!(asked.within(secs(2)).get(actor.id()).ask(Do::Slowly(20)).await, Ok(count));
+                }
+            };
+            let counting = spawn(world, "n3", async move |_| join_all((0..12).map(|id| count(id))).await);
+            for node in NODES.repeat(2) {
+                world.run_for(secs(1));
+                world.leave(node);
+                world.start(node);
+            }
+            is_over.set(true);
+            outcome(world, counting);
+            assert_one_run_at_a_time();
+            assert!(times("started") > 18 && times("stopped") == 0);
+        });
+    }
+}
+
+#[test]
+fn a_claim_with_a_lost_answer_leaves_no_actor_without_a_host() {
+    story(|world| {
+        world.cut("n1", "n0");
+        let creating = spawn(world, "n0", async |node| {
+            let tallies = tallies(&node).within(secs(1));
+            join_all((0..40).map(|id| tallies.create(id.to_string()))).await
+        });
+        let created = outcome(world, creating);
+        world.power_off("n1");
+        world.run_for(secs(12));
+        let exists =
+            |id: &usize| created[*id].is_err() && tallies(&world.node("n0")).get(id.to_string()).node().is_some();
+        let unanswered: Vec<usize> = (0..40).filter(exists).collect();
+        assert!(!unanswered.is_empty());
+        for id in unanswered {
+            assert_eq!(ask(world, "n0", &id.to_string(), Do::Add(1)), Ok(1));
+        }
+    });
+}
+
+#[test]
+fn with_disks_actors_go_on_after_the_whole_fleet_was_off() {
+    for seed in seeds(0..2) {
+        play(fleet(seed, Any).configure(|config| config.data_dir = Some("data".into())), |world| {
+            create(world, "a");
+            for count in 1..=4 {
+                assert_eq!(ask(world, "n1", "a", Do::Add(1)), Ok(count));
+                if count % 2 == 0 {
+                    world.run_for(secs(2));
+                }
+                for node in NODES {
+                    if count % 2 == 0 { world.power_off(node) } else { drop(world.leave(node)) }
+                }
+                world.start_all();
+            }
+            assert_eq!(ask(world, "n1", "a", Do::Read), Ok(4));
+            assert_one_run_at_a_time();
+        });
+    }
+}
+
+/// These keys are on users' disks. Do not change them here.
+#[test]
+fn a_match_and_an_award_of_version_1_go_on() {
+    play(Simulation::new(1).nodes(1), |world| {
+        let node = world.node("n0");
+        world.on("n0", async move |presence| {
+            let seats =
+                r#"{"pool":"duel","seats":2,"is_closed":false,"is_group":false,"players":{"ann":{"has_joined":true}}}"#;
+            presence.set("headcount:actor:1:tally:m", "old 00ab1 3 00ab2").await.unwrap();
+            presence.hset("headcount:saved:1:tally:00ab2", 3, format!("{seats}\n41")).await.unwrap();
+            presence.set("headcount:lease:1:00ab1", "6001 17 old").await.unwrap();
+            let record = [30, xxhash_rust::xxh3::xxh3_64(b"00ab2")].map(u64::to_le_bytes).concat();
+            presence.set("headcount:awarded:1:4:wins:ann", record).await.unwrap();
+            let _hosting = tallies(&node).host().await.unwrap();
+            assert_eq!(tallies(&node).get("m").ask(Do::Award).await, Ok(41));
+            assert_eq!(tallies(&node).list("duel")[0].free, 1);
+            assert_eq!(presence.hget("wins", "ann").await, Ok(Some("30".into())));
+        });
+    });
+}
