@@ -4,7 +4,7 @@
 // below cargo's target directory.
 "use strict";
 const assert = require("node:assert/strict");
-const { spawnSync } = require("node:child_process");
+const { spawn, spawnSync } = require("node:child_process");
 const { once } = require("node:events");
 const fs = require("node:fs");
 const net = require("node:net");
@@ -55,4 +55,22 @@ async function freePorts(count) {
   return ports;
 }
 
-module.exports = { fail, freePorts, launch, target };
+/** Starts three servers of an example, which end with this script, and waits until they are open. */
+async function startServers(example) {
+  const ports = await freePorts(6);
+  const nodes = ports.slice(3).map((port) => `127.0.0.1:${port}`);
+  const servers = nodes.map((node, index) => {
+    const options = ["--port", ports[index], "--listen", node, "--seeds", nodes.join()];
+    const server = spawn(path.join(target, "debug/examples", example), options, { stdio: ["ignore", "pipe", "inherit"] });
+    server.on("error", fail);
+    process.on("exit", () => server.kill("SIGKILL"));
+    return Object.assign(server, { title: `${example}-${ports[index]}`, url: `http://127.0.0.1:${ports[index]}` });
+  });
+  for (const server of servers) {
+    const ended = once(server, "exit").then(() => assert.fail("a server did not start; the line above says why"));
+    await Promise.race([once(server.stdout, "data"), ended]);
+  }
+  return servers;
+}
+
+module.exports = { fail, freePorts, launch, startServers, target };

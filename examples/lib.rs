@@ -1,5 +1,6 @@
 //! Small stories, each a game developer's question, told with headcount.
 //!
+//! - `arena`: matchmaking, and a match that goes on when its server dies
 //! - `chat`: a Socket.IO server in Rust, on several machines
 //! - `game`: players on three servers, one of which may die
 //! - `hello`: two nodes share a set and a topic
@@ -8,8 +9,7 @@
 //! - `who_is_here`: who joins and leaves a room, as every node hears of it
 //!
 //! Run one with `cargo run -p headcount-examples --example hello`. Each ends by itself, and fails when it did not show
-//! what it tells; only the chat and the game go on until Ctrl-C, and `chat/play` and
-//! `game/play` play them.
+//! what it tells; only arena, chat and game go on until Ctrl-C, and the script `play` in their folders plays them.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
@@ -31,6 +31,8 @@ mod manual {
         Presence: "../docs/presence.md",
         Rooms: "../docs/rooms.md",
         Requests: "../docs/requests.md",
+        Actors: "../docs/actors.md",
+        Rankings: "../docs/rankings.md",
         Recipes: "../docs/recipes.md",
         Guarantees: "../docs/guarantees.md",
         Disk: "../docs/disk.md",

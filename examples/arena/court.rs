@@ -1,0 +1,81 @@
+//! The rules of the game. The court reaches from 0 to 1 in both directions.
+
+use serde::{Deserialize, Serialize};
+
+const POINTS_TO_WIN: u32 = 5;
+
+/// Half the length of a paddle.
+const REACH: f64 = 0.12;
+
+/// How far a served ball flies in a step, and the fastest one.
+const SERVE: f64 = 0.012;
+const FASTEST: f64 = 0.05;
+
+/// Steps for which the ball rests before a serve.
+pub(crate) const REST: u32 = 30;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Court {
+    /// The left player, and then the right.
+    pub(crate) sides: Vec<Side>,
+    pub(crate) winner: Option<String>,
+    pub(crate) rest: u32,
+    ball: [f64; 2],
+    speed: [f64; 2],
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Side {
+    pub(crate) player: String,
+    pub(crate) paddle: f64,
+    points: u32,
+}
+
+impl Court {
+    pub(crate) fn new() -> Self {
+        Self { sides: Vec::new(), winner: None, rest: REST, ball: [0.5; 2], speed: [SERVE, SERVE / 2.0] }
+    }
+
+    /// Gives a player a side, unless the player only comes back.
+    pub(crate) fn enter(&mut self, player: &str) {
+        if self.sides.iter().all(|side| side.player != player) {
+            self.sides.push(Side { player: player.to_owned(), paddle: 0.5, points: 0 });
+        }
+    }
+
+    pub(crate) fn give_up(&mut self, player: &str) {
+        let other = self.sides.iter().find(|side| side.player != player);
+        self.winner = self.winner.take().or(other.map(|side| side.player.clone()));
+    }
+
+    pub(crate) fn step(&mut self) {
+        if self.sides.len() < 2 || self.winner.is_some() {
+            return;
+        }
+        if self.rest > 0 {
+            self.rest -= 1;
+            return;
+        }
+        let [x, y] = [0, 1].map(|axis| self.ball[axis] + self.speed[axis]);
+        self.ball = [x, y].map(|place| place.clamp(0.0, 1.0));
+        if !(0.0..=1.0).contains(&y) {
+            self.speed[1] = -self.speed[1];
+        }
+        if !(0.0..=1.0).contains(&x) {
+            self.arrive_at(usize::from(x > 1.0));
+        }
+    }
+
+    fn arrive_at(&mut self, side: usize) {
+        let off_centre = self.ball[1] - self.sides[side].paddle;
+        if off_centre.abs() <= REACH {
+            self.speed = [(self.speed[0] * -1.08).clamp(-FASTEST, FASTEST), self.speed[1] / 2.0 + off_centre / 5.0];
+            return;
+        }
+        let other = &mut self.sides[1 - side];
+        other.points += 1;
+        self.winner = (other.points == POINTS_TO_WIN).then(|| other.player.clone());
+        (self.ball, self.rest) = ([0.5; 2], REST);
+        self.speed = [SERVE.copysign(-self.speed[0]), SERVE.copysign(-self.speed[1]) / 2.0];
+    }
+}

@@ -1,0 +1,57 @@
+//! How do players on different servers find each other, in a match that outlives its server?
+//!
+//! Without arguments this starts three servers and says what to try; `--port` starts one.
+//!
+//! - `main`: one server: its node, its page, and how it ends
+//! - `player`: a connection, from the queue to the end of its match
+//! - `pong`: the match, a hosted actor; `court`: the rules
+//! - `../fleet.rs`: three servers on this machine
+
+mod court;
+#[path = "../fleet.rs"]
+mod fleet;
+mod player;
+mod pong;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use axum::Router;
+use axum::response::Html;
+use axum::routing::{any, get};
+use headcount::{Node, Presence as _};
+use tokio::net::TcpListener;
+
+use crate::fleet::{Trouble, told_to_stop};
+use crate::player::Arena;
+
+#[tokio::main]
+async fn main() -> ExitCode {
+    let hint = "Open two of these pages, and press Play on both.\n\
+        Then `kill -9` the process that runs the match: it goes on at another.";
+    fleet::run(hint, serve).await
+}
+
+/// One server, until it is told to stop.
+async fn serve(listener: TcpListener, listen: String, seeds: Vec<String>) -> Result<(), Trouble> {
+    let address = listener.local_addr()?;
+    let name = format!("arena-{}", address.port());
+    let node = Node::builder(&name).cluster("arena").listen(listen).seeds(seeds);
+    let node = node.join_timeout(Duration::from_secs(1)).start().await?;
+
+    let arena = Arena { matches: node.actors("pong"), wins: node.ranking("wins").await?, presence: node.presence() };
+    let _hosting = arena.matches.host().await?;
+    // Tells every page where to go when its server is gone.
+    node.presence().owned().sadd("servers", address.to_string()).await?;
+
+    let page = Html(include_str!("page.html"));
+    let routes = Router::new().route("/", get(page)).route("/play", any(player::connect)).with_state(arena);
+    println!("{name} is open at http://{address}");
+    tokio::select! {
+        served = axum::serve(listener, routes) => served?,
+        stopped = told_to_stop() => stopped?,
+        reason = node.stopped() => return Err(reason.to_string().into()),
+    }
+    node.leave().await; // its matches move at once
+    Ok(())
+}

@@ -1,0 +1,98 @@
+//! The match: an `actix` actor with a clock, which the fleet runs on one server at a time.
+
+use std::time::Duration;
+
+use actix::prelude::*;
+use headcount::actors::{Calls, Here, Hosted};
+use serde::{Deserialize, Serialize};
+
+use crate::court::{Court, REST};
+
+const STEP: Duration = Duration::from_millis(33);
+
+pub(crate) struct Pong {
+    here: Here<Self>,
+    court: Court,
+}
+
+/// Each has the whole court, so a page that misses one needs nothing else.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Frame {
+    #[serde(flatten)]
+    court: Court,
+    server: String,
+    process: u32,
+}
+
+/// Moves a paddle. The reply is its new place.
+#[derive(Message, Serialize, Deserialize)]
+#[rtype(result = "Option<f64>")]
+pub(crate) struct Steer {
+    pub(crate) player: String,
+    pub(crate) to: f64,
+}
+
+impl Hosted for Pong {
+    type Saved = Court;
+    type Event = Frame;
+
+    fn calls(calls: &mut Calls<Self>) {
+        calls.on::<Steer>("steer");
+    }
+
+    fn begin(here: Here<Self>, saved: Option<Court>) -> Self {
+        let mut court = saved.unwrap_or_else(Court::new);
+        court.rest = REST; // so that the players find the ball again
+        Self { here, court }
+    }
+
+    fn save(&self) -> Court {
+        self.court.clone()
+    }
+
+    fn joined(&mut self, player: &str, _: &mut Context<Self>) {
+        self.court.enter(player);
+        self.show();
+    }
+
+    fn left(&mut self, player: &str, _: &mut Context<Self>) {
+        self.court.give_up(player);
+    }
+}
+
+impl Actor for Pong {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        self.step(ctx);
+    }
+}
+
+impl Handler<Steer> for Pong {
+    type Result = Option<f64>;
+
+    fn handle(&mut self, Steer { player, to }: Steer, _: &mut Context<Self>) -> Option<f64> {
+        let side = self.court.sides.iter_mut().find(|side| side.player == player)?;
+        side.paddle = to.clamp(0.0, 1.0);
+        Some(side.paddle)
+    }
+}
+
+impl Pong {
+    fn step(&mut self, ctx: &mut Context<Self>) {
+        self.court.step();
+        self.show();
+        self.here.save();
+        match &self.court.winner {
+            None => _ = ctx.run_later(STEP, Self::step),
+            Some(winner) => self.here.award("wins", winner, 1).into_actor(self).map(|_, _, ctx| ctx.stop()).wait(ctx),
+        }
+    }
+
+    fn show(&self) {
+        let (server, process) = (self.here.node().to_string(), std::process::id());
+        if !self.court.sides.is_empty() {
+            self.here.emit(&Frame { court: self.court.clone(), server, process });
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Three servers on this machine, each a process of its own, so that any of them can be killed.
+
+use std::error::Error;
+use std::process::{ExitCode, ExitStatus, Stdio};
+use std::time::Duration;
+
+use clap::Parser;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::net::TcpListener;
+use tokio::process::Command;
+use tokio::task::JoinSet;
+use tracing_subscriber::EnvFilter;
+
+/// Whatever went wrong, in words.
+pub(crate) type Trouble = Box<dyn Error + Send + Sync>;
+
+/// The ports of each server's page and node.
+const SERVERS: [(u16, u16); 3] = [(8001, 9001), (8002, 9002), (8003, 9003)];
+
+/// How long the servers may take to leave before they are killed.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// A small game in the browser, on three servers.
+#[derive(Parser)]
+struct Arguments {
+    /// Starts one server, with its page at this port; without it three are started
+    #[arg(long)]
+    port: Option<u16>,
+    /// Where its node meets the others
+    #[arg(long, default_value = "127.0.0.1:9001")]
+    listen: String,
+    /// Where to find the others: the same list for all
+    #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:9001,127.0.0.1:9002,127.0.0.1:9003")]
+    seeds: Vec<String>,
+}
+
+/// Runs one server, with its page's socket, its node's address and its seeds. Without `--port` it starts three.
+pub(crate) async fn run(
+    hint: &str,
+    serve: impl AsyncFnOnce(TcpListener, String, Vec<String>) -> Result<(), Trouble>,
+) -> ExitCode {
+    let Arguments { port, listen, seeds } = Arguments::parse();
+    // `RUST_LOG=info` shows what nodes do.
+    let log = tracing_subscriber::fmt().with_env_filter(EnvFilter::from_default_env());
+    log.with_writer(std::io::stderr).init();
+    let outcome = match port {
+        Some(port) => async { serve(bind(port).await?, listen, seeds).await }.await,
+        None => start(hint).await,
+    };
+    match outcome {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(trouble) => {
+            eprintln!("error: {trouble}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+async fn bind(port: u16) -> Result<TcpListener, String> {
+    let address = format!("127.0.0.1:{port}");
+    TcpListener::bind(&address).await.map_err(|error| {
+        format!("no page at {address}: {error}; end the program that has the port, or choose another with --port")
+    })
+}
+
+/// Starts the servers, says what to try, and waits until all have ended.
+async fn start(hint: &str) -> Result<(), Trouble> {
+    let mut servers = JoinSet::new();
+    for (port, node) in SERVERS {
+        let arguments = format!("--port {port} --listen 127.0.0.1:{node}");
+        let mut server = Command::new(std::env::current_exe()?);
+        server.args(arguments.split(' ')).stdout(Stdio::piped()).kill_on_drop(true);
+        let mut server = server.spawn()?;
+        let process = server.id().ok_or("a server has ended at once")?;
+        let said = BufReader::new(server.stdout.take().ok_or("a server has no output")?);
+        let open = said.lines().next_line().await?.ok_or("a server did not start; the line above says why")?;
+        println!("{open}  (process {process})");
+        servers.spawn(async move { (arguments, server.wait().await) });
+    }
+    println!("\n{hint} Ctrl-C ends all.\n");
+    tokio::select! {
+        ended = wait_for(&mut servers) => ended,
+        stopped = async { told_to_stop().await?; tokio::time::sleep(PATIENCE).await; Ok(()) } => stopped,
+    }
+}
+
+/// Waits until all servers have ended, and says how to start one again that was killed.
+async fn wait_for(servers: &mut JoinSet<(String, std::io::Result<ExitStatus>)>) -> Result<(), Trouble> {
+    while let Some(ended) = servers.join_next().await {
+        let (arguments, status) = ended?;
+        let status = status?;
+        if !status.success() {
+            println!("A server has ended ({status}). To start it again, in another terminal:");
+            println!("  cargo run -p headcount-examples --example {} -- {arguments}", env!("CARGO_CRATE_NAME"));
+        }
+    }
+    Ok(())
+}
+
+/// Waits for Ctrl-C, or for what a supervisor sends before it kills.
+pub(crate) async fn told_to_stop() -> std::io::Result<()> {
+    #[cfg(unix)]
+    {
+        let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
+        tokio::select! {
+            interrupted = tokio::signal::ctrl_c() => interrupted,
+            _ = terminate.recv() => Ok(()),
+        }
+    }
+    #[cfg(not(unix))]
+    tokio::signal::ctrl_c().await
+}
