@@ -1,5 +1,6 @@
 import "./outside.js";
 
+export { ActorRef, Actors, type Follower, type Found, type Listed, Pool, Seat } from "./actors.js";
 export type { HeadcountError } from "./mail.js";
 export { type Handler, type Member, Node, type NodeEvents, type NodeSource, type Told } from "./node.js";
 export type { Bytes, NodeOptions, Time } from "./options.js";

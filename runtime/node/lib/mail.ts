@@ -67,6 +67,12 @@ export class Mail {
     return new Promise((resolve, reject) => this.#calls.set(call, { resolve, reject }));
   }
 
+  /** Stops waiting for the answer to a call. */
+  reject(call: number, error: HeadcountError): void {
+    this.#calls.get(call)?.reject(error);
+    this.#calls.delete(call);
+  }
+
   listen(stream: number, listener: Listener): void {
     this.#streams.set(stream, listener);
   }

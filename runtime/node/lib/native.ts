@@ -6,6 +6,13 @@ export type Data = string | number | Uint8Array;
 /** What comes back: `undefined` when the answer comes later. */
 export type Piece = null | undefined | number | string | Buffer | Piece[];
 
+/** A kind of actor, as one node calls it. */
+export interface Kind {
+  node: number;
+  name: string;
+  milliseconds?: number;
+}
+
 export interface Native {
   begin(): number;
   start(options: string, wake: () => void, call: number): number;
@@ -55,6 +62,15 @@ export interface Native {
   reply(question: number, value: Data | null): void;
   ask(node: number, other: string, name: string, value: Data, milliseconds: number, call: number): void;
   askAll(node: number, name: string, value: Data, milliseconds: number, call: number): void;
+
+  createActor(kind: Kind, id: string, stream: number): void;
+  askActor(kind: Kind, id: string, name: string, message: string, stream: number): void;
+  tellActor(kind: Kind, id: string, name: string, message: string): void;
+  listMatches(kind: Kind, pool: string): string;
+  followActor(kind: Kind, id: string, stream: number): void;
+  takeSeat(kind: Kind, name: string, seats: number | undefined, player: string, stream: number): void;
+  leaveSeat(stream: number, holds: boolean): void;
+  queueParty(kind: Kind, pool: string, seats: number, widening: number[], party: string[], rating: number, stream: number): void;
 
   openEmitter(cluster: string, key: string | undefined, nodes: string[], wake: () => void, call: number): number;
   takeForEmitter(emitter: number): Piece[];

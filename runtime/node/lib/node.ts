@@ -1,6 +1,7 @@
 // A node of the cluster that lives in this process.
 import { EventEmitter } from "node:events";
 
+import { Actors } from "./actors.js";
 import { type HeadcountError, Mail, failure, nextAddress } from "./mail.js";
 import { native, place } from "./native.js";
 import { type NodeOptions, inOptions, toToml } from "./options.js";
@@ -110,6 +111,11 @@ export class Node extends EventEmitter<NodeEvents> {
   /** Counters and gauges: those of `/stats`. */
   stats(): { presence: Record<string, number>; cluster: Record<string, unknown> } {
     return JSON.parse(native.stats(this.#number)) as ReturnType<Node["stats"]>;
+  }
+
+  /** The actors of a kind, which nodes in Rust host. */
+  actors(kind: string): Actors {
+    return new Actors({ node: this.#number, name: kind }, this.#mail);
   }
 
   /** The rooms of a namespace, such as `"/"`: sockets of all nodes, and packets to them. */

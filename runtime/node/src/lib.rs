@@ -11,8 +11,9 @@
 //! - `handles`: presences, by number; `commands`: what they are asked
 //! - `streams`: subscriptions, watches and tracked sessions; `rooms`: the sockets of this process; `emitters`: reaching
 //!   sockets from outside
-//! - `requests`: questions from node to node
+//! - `requests`: questions from node to node; `actors`: calls to hosted actors
 
+mod actors;
 mod commands;
 mod data;
 mod emitters;
@@ -55,6 +56,7 @@ pub fn begin(env: Env) -> napi::Result<u32> {
     let copies = COPIES.replace(COPIES.get() + 1);
     if copies == 0 {
         env.add_env_cleanup_hook((), |()| {
+            actors::end_all();
             streams::end_all();
             rooms::end_all();
             emitters::end_all();

@@ -17,7 +17,7 @@ use crate::table::{Table, empty};
 /// What the node itself brings: members that come and go, and that it has stopped.
 const OF_NODE: Address = 0;
 
-const LEFT: &str = "this node has left the cluster";
+pub(crate) const LEFT: &str = "this node has left the cluster";
 
 struct Open {
     mail: Arc<Mail>,

@@ -1,0 +1,73 @@
+// JavaScript plays in the matches of `examples/arena`, which a process in Rust hosts.
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { after, before, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
+
+import { Node } from "headcount";
+
+import { free } from "./ports.mjs";
+
+let host, node, duels;
+
+before(async () => {
+  node = await Node.start({ cluster: "arena", listen: "127.0.0.1:0" });
+  const [port] = await free(1);
+  const arena = fileURLToPath(new URL("../../../debug/examples/arena", import.meta.url));
+  host = spawn(arena, ["--port", port, "--listen", "127.0.0.1:0", "--seeds", node.me().address], { stdio: ["ignore", "pipe", "ignore"] });
+  await once(host.stdout, "data");
+  duels = node.actors("pong");
+});
+
+after(() => {
+  host.kill("SIGKILL");
+  node.kill();
+});
+
+async function until(isSo) {
+  for (let tries = 0; !isSo(); tries++) {
+    assert(tries < 3000, `still not: ${isSo}`);
+    await sleep(10);
+  }
+}
+
+test("two players join, steer and leave, and a follower hears it to the end", async () => {
+  const [heard, followed] = [[], []];
+  const ann = await duels.pool("friendly", 2).join("ann", { event: (court) => heard.push([ann.id, court.sides[0].player]) });
+  await until(() => heard.length > 0);
+  assert.deepEqual(heard[0], [ann.id, "ann"]);
+  assert.deepEqual(duels.list("friendly"), [{ id: ann.id, node: node.members()[1].name, free: 1 }]);
+  await duels.get(ann.id).follow({ event: (court) => followed.push(court), end: (error) => followed.push(error ?? "end") });
+  assert.equal(await ann.ask("steer", { player: "ann", to: 7 }), 1);
+  assert.equal(ann.tell("steer", { player: "ann", to: 0.25 }), true);
+  await until(() => followed.at(-1)?.sides[0].paddle === 0.25);
+
+  (await duels.pool("friendly", 2).join("bob")).hold();
+  await assert.rejects(duels.join(ann.id, "eve"), { code: "NOSEAT" });
+  (await duels.join(ann.id, "bob")).end();
+  await until(() => followed.at(-1) === "end");
+  assert.equal(followed.at(-2).winner, "ann");
+  await assert.rejects(ann.ask("steer", { player: "ann", to: 0 }), { code: "NOACTOR" });
+  await until(() => !ann.tell("steer", { player: "ann", to: 0 }));
+});
+
+test("a queue groups the players who still wait", async () => {
+  const pool = duels.pool("rated", 2).widening(10, 0);
+  await pool.queue(["one", "party"], 0);
+  await assert.rejects(pool.queue("eve", 1500, { signal: globalThis.AbortSignal.timeout(200) }), { name: "TimeoutError" });
+  const [ann, bob] = await Promise.all([pool.queue("ann", 1500.4), pool.queue(["bob"], 1510)]);
+  assert.deepEqual([ann, ann.players], [bob, ["ann", "bob"]]);
+});
+
+test("each mistake has a code, and says what to correct", async () => {
+  const actor = await duels.create("mine");
+  await assert.rejects(actor.ask("fly"), { code: "ERR", message: /only \["steer"\]/ });
+  await assert.rejects(actor.ask("steer", { player: "ann" }), { code: "ERR", message: /missing field `to`/ });
+  await assert.rejects(actor.follow(() => undefined), { code: "BADOPTION" });
+  await assert.rejects(duels.get("other").follow({}), { code: "NOACTOR" });
+  await assert.rejects(duels.pool("rated", 2).queue("ann", NaN), { code: "BADOPTION" });
+  await assert.rejects(node.actors("chess").within(1).create("a"), { code: "NOTSENT", message: /no node in reach hosts/ });
+  assert.throws(() => duels.pool("rated", -1), { code: "BADOPTION" });
+});
