@@ -10,7 +10,7 @@ mod measure;
 
 use std::time::{Duration, Instant};
 
-use headcount::{Asked, Bytes, Node, Requests};
+use headcount::{Asked, Bytes, Node, Presence as _, Requests};
 use measure::{ROUNDS, median};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -41,6 +41,13 @@ fn main() {
         let requests = a.requests();
         line("ask_bytes, another node", async || ask(&requests, "b").await).await;
         line("ask_bytes, the node itself", async || ask(&requests, "a").await).await;
+        let (here, mut answers) = (a.presence(), a.presence().subscribe("back").await.expect("a subscription"));
+        publish_back(&b).await;
+        line("publish, there and back", async || {
+            here.publish("there", PAYLOAD).await.expect("a message");
+            answers.recv().await;
+        })
+        .await;
         println!("  by {TASKS} tasks, a second");
         println!("    ask_bytes, another node                   {:>12.0}", median(at_once(&requests).await));
         a.leave().await;
@@ -53,6 +60,13 @@ async fn two_nodes() -> (Node, Node) {
     let b = measure::start("b", Some(&a)).await;
     b.ready().await.expect("a ready node");
     (a, b)
+}
+
+async fn publish_back(node: &Node) {
+    let (presence, mut messages) = (node.presence(), node.presence().subscribe("there").await.expect("a subscription"));
+    tokio::spawn(
+        async move { while messages.recv().await.is_some() && presence.publish("back", PAYLOAD).await.is_ok() {} },
+    );
 }
 
 async fn ask(requests: &Requests, node: &str) {

@@ -53,9 +53,9 @@ impl<A: Hosted> Calls<A> {
         })
     }
 
-    pub(super) fn by_name(&self, name: &str) -> Result<Serve<A>, Verdict> {
+    pub(super) fn by_name(&self, name: &str) -> Result<Serve<A>, String> {
         let found = self.0.iter().find(|(known, ..)| *known == name).map(|(.., serve)| *serve);
-        found.ok_or_else(|| Verdict::Invalid(format!("the actor takes no message \"{name:.64}\", only {self:?}")))
+        found.ok_or_else(|| format!("the actor takes no message \"{name:.64}\", only {self:?}"))
     }
 }
 
@@ -75,7 +75,7 @@ where
             Ok(json) => Verdict::Done.give(owed, &json),
             Err(error) => Verdict::Failed(format!("its reply is no JSON: {error}")).give(owed, &[]),
         }),
-        Err(error) => Verdict::Invalid(format!("the message is no {}: {error}", type_name::<M>())).give(owed, &[]),
+        Err(error) => turn.here.0.cell.kind.refuse(owed, format!("the message is no {}: {error}", type_name::<M>())),
     }
 }
 

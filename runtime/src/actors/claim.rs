@@ -37,7 +37,7 @@ impl Claim {
     /// Whether this host keeps its actor when a split heals and the `other` claim shows. Without this rule one node that
     /// was cut off would take all actors of the fleet back to their old saves.
     pub(super) fn outranks(&self, other: &Self) -> bool {
-        self.birth == other.birth && other.is_doubtful && (!self.is_doubtful || self.epoch < other.epoch)
+        other.is_doubtful && (!self.is_doubtful || self.birth == other.birth && self.epoch < other.epoch)
     }
 }
 

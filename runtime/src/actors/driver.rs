@@ -12,6 +12,8 @@ use std::time::Duration;
 use actix::{ActorContext as _, ActorFuture, AsyncContext as _};
 use futures::{FutureExt as _, StreamExt as _};
 use headcount_presence::{Presence as _, Watch, Watching as _};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::cell::{Turn, Wish};
@@ -38,8 +40,8 @@ pub(super) struct Steering {
     pub(super) wish: Flag<Wish>,
     pub(super) epoch: Flag<u64>,
     pub(super) has_moved: Flag<bool>,
-    /// Whether a panic now is that of a message, which does not come again.
-    pub(super) is_in_job: Flag<bool>,
+    /// Whether a panic may be that of a message, which does not come again.
+    pub(super) has_had_job: Flag<bool>,
 }
 
 impl<A: Hosted> ActorFuture<A> for Driver<A> {
@@ -54,10 +56,9 @@ impl<A: Hosted> ActorFuture<A> for Driver<A> {
         let here = &self.here.clone();
         for _ in 0..JOBS_IN_A_ROW {
             let mut turn = Turn { actor, ctx, here };
-            if turn.ctx.waiting() {
-                return Poll::Pending;
+            if !turn.ctx.waiting() {
+                self.attend_seats(&mut turn, context);
             }
-            self.attend_seats(&mut turn, context);
             turn.save_if_due();
             if turn.ctx.waiting() {
                 return Poll::Pending;
@@ -66,9 +67,8 @@ impl<A: Hosted> ActorFuture<A> for Driver<A> {
                 self.rest(&mut turn, context);
                 return Poll::Pending;
             };
-            self.steering.is_in_job.set(true);
+            self.steering.has_had_job.set(true);
             job(Ok(turn));
-            self.steering.is_in_job.set(false);
         }
         context.waker().wake_by_ref();
         Poll::Pending
@@ -83,7 +83,7 @@ impl<A: Hosted> Driver<A> {
     fn attend_seats(&mut self, turn: &mut Turn<'_, A>, context: &mut Context<'_>) {
         let (cell, mut seating) = (&self.here.0.cell, self.here.0.seating.borrow_mut());
         if seating.is_empty() {
-            self.watch = None;
+            (self.watch, seating.due_at) = (None, None);
             if std::mem::take(&mut seating.needs_review) && seating.pool.is_some() {
                 turn.ctx.stop();
             }
@@ -163,15 +163,34 @@ impl<A: Hosted> Turn<'_, A> {
         }
         let mut save = place.seating.borrow().line();
         save.push(b'\n');
-        let encoded = serde_json::to_writer(&mut save, &self.actor.save()).map_err(|error| error.to_string());
+        let encoded = append_readable(&mut save, &self.actor.save());
         let saved = encoded.and_then(|()| cell.kind.save(&cell.claim(), &save).map_err(|error| error.to_string()));
-        self.here.warn_once("a save has failed", saved);
+        // A failed save is tried again.
+        place.wants_save.set(saved.is_err());
+        self.here.warn_once(&place.has_warned_of_save, "a save has failed", saved);
         cell.kind.site.saved_bytes.fetch_add(save.len() as u64, Ordering::Relaxed);
-        place.wants_save.set(false);
         place.saved_at.set(Some(Instant::now()));
         let mut seating = place.seating.borrow_mut();
         if let (true, Some(pool)) = (std::mem::take(&mut seating.has_changed), &seating.pool) {
             cell.kind.list(pool, &cell.id, Some(seating.free()));
         }
+    }
+}
+
+/// A save that no host can read must not replace a good one. An infinite float, for example, is written as `null`.
+fn append_readable<T: Serialize + DeserializeOwned>(save: &mut Vec<u8>, saved: &T) -> Result<(), String> {
+    let start = save.len();
+    serde_json::to_writer(&mut *save, saved).map_err(|error| error.to_string())?;
+    serde_json::from_slice::<T>(&save[start..]).map(drop).map_err(|error| format!("it cannot be read back: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_save_that_cannot_be_read_back_fails() {
+        assert_eq!(
+            [1.5, f64::INFINITY].map(|saved| super::append_readable(&mut vec![b'x'], &saved).is_ok()),
+            [true, false]
+        );
     }
 }

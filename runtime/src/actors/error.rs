@@ -16,7 +16,7 @@ pub enum ActorError {
         id: String,
     },
     /// No host took the call in time. The caller may try again.
-    #[error("the actor {id:?} was not reached in time, and has not got the call: {reason}")]
+    #[error("the actor or pool {id:?} was not reached in time, and has not got the call: {reason}")]
     NotReached {
         /// Its id.
         id: String,

@@ -31,7 +31,8 @@ pub(super) struct Place<A: Hosted> {
     /// Handlers that have yet to reply.
     pub(super) owed: Flag<u32>,
     data: Data,
-    has_warned: Flag<bool>,
+    pub(super) has_warned_of_save: Flag<bool>,
+    has_warned_of_event: Flag<bool>,
 }
 
 /// A reply that an actor owes. The actor does not move meanwhile.
@@ -39,8 +40,17 @@ pub(super) struct Owing<A: Hosted>(Here<A>);
 
 impl<A: Hosted> Here<A> {
     pub(super) fn new(cell: Arc<Cell<A>>, seating: Seating, data: Data) -> Self {
-        let (wants_save, saved_at, owed, has_warned) = Default::default();
-        Self(Rc::new(Place { cell, seating: RefCell::new(seating), wants_save, saved_at, owed, data, has_warned }))
+        let (wants_save, saved_at, owed, has_warned_of_save, has_warned_of_event) = Default::default();
+        Self(Rc::new(Place {
+            cell,
+            seating: RefCell::new(seating),
+            wants_save,
+            saved_at,
+            owed,
+            data,
+            has_warned_of_save,
+            has_warned_of_event,
+        }))
     }
 
     /// The actor's id.
@@ -64,7 +74,7 @@ impl<A: Hosted> Here<A> {
             let json = serde_json::to_vec(event).map_err(|error| error.to_string());
             let sent = json
                 .and_then(|json| self.0.cell.kind.publish(self.id(), &News::Event, &json).map_err(|it| it.to_string()));
-            self.warn_once("an event was not sent", sent);
+            self.warn_once(&self.0.has_warned_of_event, "an event was not sent", sent);
         }
     }
 
@@ -94,6 +104,9 @@ impl<A: Hosted> Here<A> {
     /// Gives a player points in a [ranking](crate::Ranking::award), once for this actor on whatever host. It tries again
     /// while nodes come and go.
     pub fn award(&self, ranking: &str, player: &str, points: i64) -> impl Future<Output = Result<i64, Error>> + use<A> {
+        // The winning move is saved at once, so that the next host finds the same winner.
+        self.0.saved_at.set(None);
+        self.save();
         let (presence, birth) = (self.presence(), self.0.cell.claim().birth);
         let (ranking, player, mut backoff) = (ranking.to_owned(), player.to_owned(), Backoff::default());
         async move {
@@ -128,9 +141,9 @@ impl<A: Hosted> Here<A> {
         Owing(self.clone())
     }
 
-    pub(super) fn warn_once(&self, what: &str, outcome: Result<(), String>) {
+    pub(super) fn warn_once(&self, has_warned: &Flag<bool>, what: &str, outcome: Result<(), String>) {
         if let Err(reason) = outcome
-            && !self.0.has_warned.replace(true)
+            && !has_warned.replace(true)
         {
             let (kind, id) = (&self.0.cell.kind.name, self.id());
             tracing::warn!(node = %self.node(), "{what} for the actor {id:?} of {kind:?}, which goes on without a further warning: {reason}");

@@ -2,15 +2,15 @@
 //!
 //! These keys are a stored format, version 1. `docs/internals/actors.md` lists them.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use bytes::Bytes;
 use headcount_cluster::{NodeId, ring};
 use headcount_presence::{Error, Presence as _};
 
 use super::claim::Claim;
-use super::wire::{News, with_head};
-use crate::requests::Requests;
+use super::wire::{News, Verdict, with_head};
+use crate::requests::{Owed, Requests};
 use crate::site::{Site, at_once};
 
 /// The save of an actor that has ended. It keeps the next host from beginning it again.
@@ -22,6 +22,7 @@ pub(super) struct Kind {
     pub(super) name: String,
     /// The name of its requests.
     pub(super) served: String,
+    warning: Once,
 }
 
 impl Kind {
@@ -40,7 +41,12 @@ impl Kind {
     }
 
     fn named(site: &Arc<Site>, name: String) -> Arc<Self> {
-        Arc::new(Self { site: Arc::clone(site), served: format!("headcount:actors:{name}"), name })
+        Arc::new(Self {
+            site: Arc::clone(site),
+            served: format!("headcount:actors:{name}"),
+            name,
+            warning: Once::new(),
+        })
     }
 
     pub(super) fn key(&self, what: &str, name: &str) -> String {
@@ -92,6 +98,15 @@ impl Kind {
     fn saves(&self, claim: &Claim) -> impl Iterator<Item = (u64, Bytes)> + use<> {
         let fields = at_once(self.site.presence.hgetall(self.key("saved", &claim.birth))).unwrap_or_default();
         fields.into_iter().filter_map(|(epoch, save)| Some((str::from_utf8(&epoch).ok()?.parse().ok()?, save)))
+    }
+
+    /// Refuses a wrong message. The log has the first, because the sender of a `tell` hears nothing.
+    pub(super) fn refuse(&self, owed: Owed, reason: String) {
+        self.warning.call_once(|| {
+            tracing::warn!(node = %self.site.me, "a message to {:?} was refused, and further ones are not logged: {:.300}",
+                self.name, reason.escape_debug().to_string());
+        });
+        Verdict::Invalid(reason).give(owed, &[]);
     }
 
     pub(super) fn publish(&self, id: &str, news: &News, value: &[u8]) -> Result<(), Error> {

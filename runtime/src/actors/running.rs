@@ -61,7 +61,7 @@ impl<A: Hosted> Run<A> {
                 Poll::Ready(Err(format!("it panicked: {}", words.unwrap_or("without words"))))
             });
             let exit = std::task::ready!(polled).unwrap_or_else(|words| {
-                let is_of_message = running.as_ref().is_some_and(|running| running.steering.is_in_job.get());
+                let is_of_message = running.as_ref().is_some_and(|running| running.steering.has_had_job.get());
                 let failures = if is_of_message || began.elapsed() > PROBATION { 0 } else { self.failures + 1 };
                 Exit::Failed(words.into(), failures)
             });
@@ -88,7 +88,8 @@ impl<A: Hosted> Run<A> {
         // The other side of a split has replaced its save, and its line in the pool's list.
         here.0.seating.borrow_mut().has_changed |= steering.epoch.replace(epoch) != epoch;
         if future.poll_unpin(context).is_pending() {
-            return if steering.has_moved.get() { Poll::Ready(Ok(Exit::Moved)) } else { Poll::Pending };
+            let exit = if here.0.wants_save.get() { Exit::Vanished } else { Exit::Moved };
+            return if steering.has_moved.get() { Poll::Ready(Ok(exit)) } else { Poll::Pending };
         }
         let Cell { kind, id, .. } = &*self.cell;
         if !self.cell.may_act() {
@@ -106,8 +107,9 @@ impl<A: Hosted> Run<A> {
         let (seating, saved) = Seating::parse(&save)?;
         let here = Here::new(Arc::clone(&self.cell), seating, Arc::clone(&self.data));
         let actor = A::begin(here.clone(), saved.map(serde_json::from_slice).transpose()?);
-        let (has_moved, is_in_job) = Default::default();
-        let steering = Rc::new(Steering { wish: Flag::new(Wish::Run), epoch: Flag::new(epoch), has_moved, is_in_job });
+        let (has_moved, has_had_job) = Default::default();
+        let steering =
+            Rc::new(Steering { wish: Flag::new(Wish::Run), epoch: Flag::new(epoch), has_moved, has_had_job });
         let mut ctx = actix::Context::new();
         ctx.spawn(Driver::new(here.clone(), Rc::clone(&steering)));
         Ok(Running { future: ctx.into_future(actor), here, steering })

@@ -11,12 +11,15 @@ use tokio::time::Instant;
 
 use super::wire::SeatCall;
 
+/// Seats in one match. Each join saves them all.
+pub(super) const MAX_SEATS: usize = 1000;
+
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[allow(clippy::struct_excessive_bools)] // each of their combinations occurs
 pub(super) struct Seating {
     pub(super) pool: Option<String>,
-    /// `None`: any number.
+    /// `None`: as many as may be.
     seats: Option<usize>,
     is_closed: bool,
     /// Whether a queue has chosen the players.
@@ -76,7 +79,7 @@ impl Seating {
     }
 
     pub(super) fn free(&self) -> usize {
-        if self.is_closed { 0 } else { self.seats.unwrap_or(usize::MAX).saturating_sub(self.players.len()) }
+        if self.is_closed { 0 } else { self.seats.unwrap_or(MAX_SEATS).saturating_sub(self.players.len()) }
     }
 
     pub(super) fn set_open(&mut self, is_open: bool) {

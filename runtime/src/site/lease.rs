@@ -120,8 +120,8 @@ impl Site {
                 *self.leases.current.lock() = Some(Arc::clone(&term));
                 self.renew(&term, asked).await;
                 term.end();
-                tracing::warn!(node = %self.me, "this node could not renew its lease within {:?}: it stood still, was cut off, or \
-                    memory is full. Its locks are open, and its actors wait or go on elsewhere", self.leases.hold);
+                tracing::warn!(node = %self.me, "this node could not renew its lease within {:?}: it stood still or was cut \
+                    off. Its locks are open, and its actors wait or go on elsewhere", self.leases.hold);
             } else {
                 sleep(RENEWAL).await;
             }

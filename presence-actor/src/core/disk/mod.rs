@@ -103,6 +103,11 @@ impl State {
         }
     }
 
+    /// Whether a keeper is absent, or has come back with something that this node still lacks.
+    pub fn lacks_files(&self) -> bool {
+        !self.disk.awaited.is_empty()
+    }
+
     fn has_file_of(&self, peer: &Peer) -> bool {
         match &peer.link.sync_target {
             Some(target) => self.knows(target),

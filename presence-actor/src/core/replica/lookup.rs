@@ -21,7 +21,12 @@ impl Replica {
     pub(super) fn check_room(&self, key: &[u8]) -> Result<()> {
         self.check_key(key)?;
         let (used, limit) = (self.keyspace.ledger.bytes(), self.limits.max_memory_bytes);
-        if used > limit { Err(Error::OutOfMemory { used, limit }) } else { Ok(()) }
+        // Without leases all hosted actors would stand still, and none could end and free its save.
+        if used > limit && !key.starts_with(b"headcount:lease") {
+            Err(Error::OutOfMemory { used, limit })
+        } else {
+            Ok(())
+        }
     }
 
     /// The key's rows, when readers see the key.

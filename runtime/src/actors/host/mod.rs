@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::join_all;
 use futures::{FutureExt as _, StreamExt as _};
 use headcount_presence::{Error, Watch, WatchEvent};
@@ -36,6 +37,9 @@ const TICK: Duration = Duration::from_millis(50);
 /// How long an actor that moves may take for the replies that it owes, and then for what it waits for.
 const FINISH: Duration = Duration::from_secs(1);
 
+/// How long a new host waits for the files of absent nodes.
+const COLD_START: Duration = Duration::from_mins(1);
+
 /// Changes of claims that may wait. After more, the host reads all claims.
 const CHANGES: usize = 1 << 17;
 
@@ -47,6 +51,8 @@ struct Host<A: Hosted> {
     exits: mpsc::UnboundedSender<Arc<str>>,
     /// The terms that claims name and that had a lease then.
     terms: RefCell<BTreeSet<Box<str>>>,
+    /// The claims that this host found at its start, while an absent node's file may have later saves of them.
+    inherited: RefCell<BTreeSet<Bytes>>,
     in_minority_at: Cell<Option<Instant>>,
 }
 
@@ -65,7 +71,8 @@ pub(super) async fn host<A: Hosted>(kind: Arc<Kind>, data: Data, stop: Cancellat
     let (site, cells) = (Arc::clone(&kind.site), Cells::<A>::of(&kind));
     let (create, creations) = mpsc::channel(site.exchange.limits().max_handled_requests.max(1));
     let claims = site.presence.watch_prefix_with_queue(kind.key("actor", "").as_bytes(), CHANGES)?;
-    let serving = site.exchange.serve(&kind.served, reception::receiver(Arc::clone(&cells), create)).await;
+    let serving =
+        site.exchange.serve(&kind.served, reception::receiver(Arc::clone(&kind), Arc::clone(&cells), create)).await;
     let serving = serving.map_err(|error| match error {
         ServeError::AlreadyServed { .. } => ActorError::invalid(format!("this node hosts {:?} already", kind.name)),
         ServeError::NameTooLong { .. } => ActorError::invalid(error),
@@ -76,8 +83,8 @@ pub(super) async fn host<A: Hosted>(kind: Arc<Kind>, data: Data, stop: Cancellat
         // An earlier host of this kind may still be handing its actors over.
         let _turn = turn.lock().await;
         let (exit, exits) = mpsc::unbounded_channel();
-        let host =
-            Host { kind, cells, data, stop, exits: exit, terms: RefCell::default(), in_minority_at: Cell::default() };
+        let (terms, inherited, in_minority_at) = Default::default();
+        let host = Host { kind, cells, data, stop, exits: exit, terms, inherited, in_minority_at };
         tokio::select! {
             biased;
             () = host.dismiss_at_stop(serving) => {}
@@ -103,13 +110,18 @@ impl<A: Hosted> Host<A> {
         let (mut now, mut later, mut asked) = (Unsettled::new(), Unsettled::new(), Vec::new());
         let (mut term, mut ticks) = (None, interval(TICK));
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let began = Instant::now();
+        if self.lacks_files() {
+            self.inherited.replace(claims.current().into_iter().flatten().filter_map(|claim| claim.new).collect());
+        }
         while !(self.stop.is_cancelled() && self.cells.by_id.read().is_empty() && now.is_empty() && later.is_empty()) {
             tokio::select! {
                 biased;
                 _ = ticks.tick() => {
                     now.append(&mut later);
                     self.in_minority_at.update(|at| self.is_in_minority().then(Instant::now).or(at));
-                    if self.have_terms_changed(&mut term) {
+                    let has_waited = began.elapsed() > COLD_START || !self.lacks_files();
+                    if self.have_terms_changed(&mut term) || has_waited && !self.inherited.take().is_empty() {
                         self.note(None, &mut claims, &mut now);
                     }
                 }
@@ -130,6 +142,10 @@ impl<A: Hosted> Host<A> {
             };
             later.extend(join_all(batch.map(settle)).await.into_iter().flatten());
         }
+    }
+
+    fn lacks_files(&self) -> bool {
+        self.kind.site.presence.shared().read(|state, _| state.lacks_files())
     }
 
     /// Whether this node has a new term, or another's has ended.

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use crate::actors::Hosted;
 use crate::actors::cell::{Cells, Turn};
+use crate::actors::kind::Kind;
 use crate::actors::wire::{Call, Verdict};
 use crate::requests::{Heard, Incoming, Owed, Receiver};
 
@@ -20,7 +21,7 @@ pub(super) struct Creation {
     pub(super) owed: Owed,
 }
 
-pub(super) fn receiver<A: Hosted>(cells: Arc<Cells<A>>, create: mpsc::Sender<Creation>) -> Receiver {
+pub(super) fn receiver<A: Hosted>(kind: Arc<Kind>, cells: Arc<Cells<A>>, create: mpsc::Sender<Creation>) -> Receiver {
     Arc::new(move |heard| {
         let Heard::Request(Incoming { value: request, owed, deadline, .. }) = heard else { return };
         let mut rest = &request[..];
@@ -32,7 +33,7 @@ pub(super) fn receiver<A: Hosted>(cells: Arc<Cells<A>>, create: mpsc::Sender<Cre
         match call {
             Call::Message(name) => match cells.calls.by_name(name) {
                 Ok(serve) => queue(&cells, id, owed, deadline, move |turn, owed| serve(turn, &value, owed)),
-                Err(verdict) => verdict.give(owed, &[]),
+                Err(reason) => kind.refuse(owed, reason),
             },
             Call::Seat(call, player) => {
                 let player = player.to_owned();

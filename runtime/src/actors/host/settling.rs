@@ -78,9 +78,17 @@ impl<A: Hosted> Host<A> {
             match &claim {
                 Some(claim) if claim.is_same_run(&own) => return self.settle_own(&cell, claim).await,
                 Some(claim) if own.outranks(claim) && cell.may_act() => {
-                    return self.reclaim(&cell, claim, claim.epoch + 1).await;
+                    return self.reclaim(&cell, Some(claim), self.epoch_after(claim.epoch.max(own.epoch))).await;
                 }
-                Some(_) | None => self.remove(id),
+                // The smaller side of a split has ended its copy.
+                None if cell.may_act() && !self.was_in_minority_lately() => {
+                    return self.reclaim(&cell, None, self.epoch_after(own.epoch)).await;
+                }
+                Some(claim) if claim.birth == own.birth => self.remove(id),
+                Some(_) | None => {
+                    self.remove(id);
+                    at_once(self.kind.site.presence.hdel(self.kind.key("saved", &own.birth), own.epoch))?;
+                }
             }
         }
         match claim {
@@ -93,9 +101,11 @@ impl<A: Hosted> Host<A> {
     async fn settle_own(&self, cell: &Cell<A>, claim: &Claim) -> Settled {
         match cell.exit() {
             None if cell.may_act() && *claim == cell.claim() => Ok(true),
-            None => self.reclaim(cell, claim, claim.epoch).await,
+            None => self.reclaim(cell, Some(claim), claim.epoch).await,
             // The actor may live on beyond a split, and its host there must find a claim to outrank.
-            Some(Exit::Ended) if claim.is_doubtful && self.was_in_minority_lately() => Ok(false),
+            Some(Exit::Ended) if claim.is_doubtful && self.was_in_minority_lately() => {
+                Ok(self.stop.is_cancelled() && self.release(&cell.id, claim, true).await?)
+            }
             Some(Exit::Ended) => self.end(&cell.id, claim).await,
             Some(Exit::Failed(words, TRIES..)) => self.give_up(&cell.id, claim, &words).await,
             Some(exit) if self.stop.is_cancelled() => self.release(&cell.id, claim, exit == Exit::Moved).await,
@@ -129,18 +139,23 @@ impl<A: Hosted> Host<A> {
             self.terms.borrow_mut().insert(claim.term.clone());
             return Ok(true);
         }
+        if self.inherited.borrow().contains(claim.to_string().as_bytes()) {
+            return Ok(true);
+        }
         let is_turn = since.elapsed() >= PRECEDENCE || self.kind.host_for(id).as_ref() == Some(&site.me);
         Ok(is_turn && (&*claim.term == VACANT || site.has_ended(&claim.term).await?) && self.take(id, claim, 0).await?)
     }
 
     /// Lets an actor go on from memory, under this node's present term.
-    async fn reclaim(&self, cell: &Cell<A>, old: &Claim, epoch: u64) -> Settled {
+    async fn reclaim(&self, cell: &Cell<A>, old: Option<&Claim>, epoch: u64) -> Settled {
         let Some(term) = self.kind.site.term() else { return Ok(true) };
-        let mut new = self.claim(&term, epoch, old.birth.clone());
+        let mut new = self.claim(&term, epoch, cell.claim().birth);
         // So two hosts cannot outrank each other in turn.
-        new.is_doubtful &= epoch == old.epoch;
-        let is_claimed = self.kind.swap(&cell.id, Some(old), Some(&new)).await?;
+        new.is_doubtful &= epoch == cell.claim().epoch;
+        let is_claimed = self.kind.swap(&cell.id, old, Some(&new)).await?;
         if is_claimed {
+            // The other side may have given the actor up, and its saves a deadline.
+            drop(at_once(self.kind.site.presence.persist(self.kind.key("saved", &new.birth))));
             cell.resume(new, term);
         }
         Ok(is_claimed)
@@ -152,7 +167,7 @@ impl<A: Hosted> Host<A> {
             return self.end(id, old).await;
         }
         let Some(term) = self.kind.site.term() else { return Ok(false) };
-        let new = self.claim(&term, old.epoch + 1, old.birth.clone());
+        let new = self.claim(&term, self.epoch_after(old.epoch), old.birth.clone());
         if !self.kind.swap(id, Some(old), Some(&new)).await? {
             return Ok(false);
         }
@@ -231,8 +246,13 @@ impl<A: Hosted> Host<A> {
         }
     }
 
+    /// Even in a minority and odd otherwise, so that the sides of a split do not save into one field.
+    fn epoch_after(&self, epoch: u64) -> u64 {
+        epoch + 1 + u64::from(epoch.is_multiple_of(2) == self.is_in_minority())
+    }
+
     fn was_in_minority_lately(&self) -> bool {
-        !self.stop.is_cancelled() && self.in_minority_at.get().is_some_and(|at| at.elapsed() < HEALING)
+        self.in_minority_at.get().is_some_and(|at| at.elapsed() < HEALING)
     }
 
     pub(super) fn is_in_minority(&self) -> bool {

@@ -18,12 +18,10 @@ use tokio::time::{Instant, timeout};
 pub(super) use self::matchmaker::Matchmaker;
 use self::matchmaker::{Cancel, Offer, Reserve, Ticket};
 use super::error::check_name;
+use super::seating::MAX_SEATS;
 use super::{ActorError, ActorRef, Actors, Hosted, Seat};
 use crate::names::Names;
 use crate::site::Backoff;
-
-/// Seats in one match. Each join saves them all.
-const MAX_SEATS: usize = 1000;
 
 /// Matches that are alike, and the players who wait for one. A match ends when its last player has left.
 pub struct Pool<A: Hosted> {

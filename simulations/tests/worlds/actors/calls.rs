@@ -1,8 +1,8 @@
 //! Messages, saves and panics, in a fleet without faults.
 
 use futures::future::join_all;
-use headcount::HomeRequires;
 use headcount::actors::ActorError;
+use headcount::{HomeRequires, Presence as _};
 use headcount_simulations::Simulation;
 use tokio::time::sleep;
 
@@ -70,8 +70,8 @@ fn after_a_panic_the_actor_has_the_save_before_it_however_often() {
     story(|world| {
         let nodes = create(world, "a");
         assert_eq!(ask(world, "n0", "a", Do::Add(7)), Ok(7));
-        for node in nodes.repeat(2) {
-            assert!(ask(world, node, "a", Do::Panic).unwrap_err().may_have_been_handled());
+        for (node, order) in nodes.repeat(4).into_iter().zip([vec![Do::Panic; 6], vec![Do::PanicLater; 6]].concat()) {
+            assert!(ask(world, node, "a", order).unwrap_err().may_have_been_handled());
             assert_eq!(ask(world, node, "a", Do::Read), Ok(7));
         }
     });
@@ -147,5 +147,20 @@ fn without_a_host_each_call_says_so() {
                 assert!(error.unwrap().to_string().contains(r#"no node in reach hosts "tally""#));
             }
         });
+    });
+}
+
+#[test]
+fn full_memory_stops_no_actor_and_its_save_follows_when_there_is_room() {
+    play(fleet(1, HomeRequires::Any).configure(|config| config.limits.max_memory_bytes = 1 << 20), |world| {
+        let [host, other, _] = create(world, "a");
+        world.on(host, async |presence| presence.set("ballast", vec![0_u8; 1 << 20]).await.unwrap());
+        world.run_for(secs(8));
+        assert_eq!(ask(world, other, "a", Do::Add(1)), Ok(1));
+        world.on(host, async |presence| presence.del("ballast").await.unwrap());
+        world.run_for(secs(2));
+        world.crash(host);
+        world.run_for(secs(1));
+        assert_eq!(ask(world, other, "a", Do::Read), Ok(1));
     });
 }

@@ -5,6 +5,8 @@
 //! - `pools`, `queues`: matchmaking; `locks`, `rankings`
 //! - `storm`: all of it under random faults
 
+#![allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed
+
 mod calls;
 mod locks;
 mod moves;

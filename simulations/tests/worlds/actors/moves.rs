@@ -1,6 +1,7 @@
 //! Hosts that die, stand still, are cut off or leave.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use futures::future::join_all;
@@ -9,8 +10,8 @@ use headcount::Presence as _;
 use headcount_simulations::{Simulation, seeds};
 
 use super::tally::{
-    Do, NODES, acting, all, ask, assert_one_run_at_a_time, create, fleet, on, outcome, play, spawn, story, tallies,
-    times,
+    Do, NODES, POISON, acting, all, ask, assert_one_run_at_a_time, create, fleet, keys, on, outcome, play, spawn,
+    story, tallies, times,
 };
 use crate::reading::{secs, set};
 
@@ -94,6 +95,51 @@ fn after_a_split_the_actor_of_the_larger_side_stays() {
             assert_eq!(NODES.map(|node| ask(world, node, "a", Do::Read)), [Ok(5), Ok(5), Ok(5)]);
         });
     }
+}
+
+#[test]
+fn the_smaller_side_of_a_split_can_neither_end_nor_replace_an_actor_of_the_larger() {
+    // It gives the actor up; it creates another; it ends one that the larger side has begun again too.
+    for (orders, creates, panics) in [
+        ([Do::Add(POISON), Do::Panic], false, false),
+        ([Do::Add(9), Do::Stop], true, false),
+        ([Do::Add(9), Do::Stop], false, true),
+    ] {
+        story(|world| {
+            let [host, other, lone] = create(world, "a");
+            world.partition(&[lone], &[host, other]);
+            world.run_for(secs(12));
+            ask(world, host, "a", Do::Add(5)).unwrap();
+            drop(panics.then(|| ask(world, host, "a", Do::Panic)));
+            world.run_for(secs(1));
+            drop(orders.map(|order| ask(world, lone, "a", order)));
+            drop(creates.then(|| on(world, lone, async |tallies| tallies.create("a").await.unwrap())));
+            world.run_for(secs(1));
+            world.heal();
+            world.run_for(secs(8));
+            world.crash(host);
+            world.run_for(secs(1));
+            assert_eq!(ask(world, lone, "a", Do::Read), Ok(5), "{creates} {panics}");
+            assert_eq!(keys(world, lone).iter().collect::<BTreeSet<_>>().len(), 2, "a claim and a save");
+        });
+    }
+}
+
+#[test]
+fn the_first_host_of_a_cold_fleet_waits_for_the_files_with_later_saves() {
+    play(fleet(1, Any).configure(|config| config.data_dir = Some("data".into())), |world| {
+        create(world, "a");
+        for node in NODES {
+            ask(world, node, "a", Do::Add(1)).unwrap();
+            world.leave(node);
+        }
+        for node in NODES {
+            world.start(node);
+            world.run_for(secs(12));
+        }
+        assert_eq!(ask(world, "n0", "a", Do::Read), Ok(3));
+        assert_one_run_at_a_time();
+    });
 }
 
 #[test]

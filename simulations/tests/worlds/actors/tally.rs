@@ -52,6 +52,7 @@ pub(super) enum Do {
     Award,
     Close,
     Panic,
+    PanicLater,
     Stop,
 }
 
@@ -136,6 +137,7 @@ impl Handler<Do> for Tally {
                 self.here.save();
                 panic!("half-way");
             }
+            Do::PanicLater => wait = async { panic!("later") }.boxed_local(),
             Do::Stop => ctx.stop(),
         }
         let add = |amount, tally: &mut Self, _: &mut _| if amount > 0 { tally.add(amount) } else { tally.count };
