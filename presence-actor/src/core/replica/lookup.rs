@@ -20,13 +20,12 @@ impl Replica {
     /// Checks the key of a command that may add data.
     pub(super) fn check_room(&self, key: &[u8]) -> Result<()> {
         self.check_key(key)?;
-        let (used, limit) = (self.keyspace.ledger.bytes(), self.limits.max_memory_bytes);
         // Without leases all hosted actors would stand still, and none could end and free its save.
-        if used > limit && !key.starts_with(b"headcount:lease") {
-            Err(Error::OutOfMemory { used, limit })
-        } else {
-            Ok(())
+        if key.starts_with(b"headcount:lease") {
+            return Ok(());
         }
+        let (used, limit) = (self.keyspace.ledger.bytes(), self.limits.max_memory_bytes);
+        if used > limit { Err(Error::OutOfMemory { used, limit }) } else { Ok(()) }
     }
 
     /// The key's rows, when readers see the key.
