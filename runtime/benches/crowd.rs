@@ -31,6 +31,9 @@ fn main() {
     line("presences of a topic with so many sessions", |crowd| {
         among_sessions(crowd, |presence| drop(black_box(now(presence.presences("room")))))
     });
+    line("shared_presences of the same, unchanged", |crowd| {
+        among_sessions(crowd, |presence| drop(black_box(now(presence.shared_presences("room")))))
+    });
     // Tracked sessions are the fields of this hash.
     line("hgetall of the same rows", |crowd| {
         among_sessions(crowd, |presence| drop(black_box(now(presence.hgetall("headcount:presence:room")))))

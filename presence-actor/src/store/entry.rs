@@ -3,7 +3,11 @@
 //! Usually rows of one type. When two nodes wrote different types under one key, both are kept and one type is shown,
 //! the other hidden: what is hidden may yet be all that remains.
 
+use std::any::Any;
+use std::sync::Arc;
+
 use headcount_cluster::{Hlc, Origin};
+use parking_lot::Mutex;
 
 use super::authors::Authors;
 use super::erase::Erase;
@@ -21,12 +25,28 @@ use crate::rows::Rows;
 #[derive(Debug)]
 pub(crate) struct Fields {
     pub(crate) rows: Rows<Register>,
+    /// What readers have made of the rows, and at which [`Authors::sight`]. Each way to a `&mut Fields` lets it go.
+    kept: Mutex<Option<(u32, Arc<dyn Any + Send + Sync>)>>,
 }
 
 impl Fields {
     /// None, to be hashed with `seed`.
     pub(crate) fn new(seed: u64) -> Self {
-        Self { rows: Rows::new(seed) }
+        Self { rows: Rows::new(seed), kept: Mutex::default() }
+    }
+
+    /// A value that readers share for as long as they see the same fields.
+    pub(crate) fn kept<T: Any + Default + Send + Sync>(&self, authors: &Authors) -> Arc<T> {
+        let mut kept = self.kept.lock();
+        let same = kept.take().filter(|(sight, _)| *sight == authors.sight());
+        let value: Arc<T> = same.and_then(|(_, value)| value.downcast().ok()).unwrap_or_default();
+        *kept = Some((authors.sight(), Arc::clone(&value) as _));
+        value
+    }
+
+    pub(crate) fn for_change(&mut self) -> &mut Self {
+        *self.kept.get_mut() = None;
+        self
     }
 
     /// How many fields readers see.
@@ -145,8 +165,8 @@ impl Entry {
 
     pub(crate) fn hash_mut(&mut self) -> Option<&mut Fields> {
         match self {
-            Self::Hash(hash) => Some(hash),
-            Self::Various(various) => various.hash.as_deref_mut(),
+            Self::Hash(hash) => Some(hash.for_change()),
+            Self::Various(various) => various.hash.as_deref_mut().map(Fields::for_change),
             Self::String(_) | Self::Set(_) | Self::List(_) => None,
         }
     }
@@ -183,9 +203,9 @@ impl Entry {
             *self = Self::Hash(make());
         }
         match self {
-            Self::Hash(hash) => hash,
+            Self::Hash(hash) => hash.for_change(),
             Self::String(_) | Self::Set(_) | Self::List(_) | Self::Various(_) => {
-                self.various().hash.get_or_insert_with(make)
+                self.various().hash.get_or_insert_with(make).for_change()
             }
         }
     }

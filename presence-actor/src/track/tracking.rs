@@ -61,6 +61,38 @@ pub trait Tracking: HasHandle {
         }
     }
 
+    /// As [`presences`](Self::presences), but the node keeps the list until it changes, and all callers share it.
+    /// `max_memory_bytes` does not count the list, and the next change of the topic takes the time to free it.
+    ///
+    /// ```
+    /// # use headcount_presence::{LocalPresence, Tracking};
+    /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
+    /// let presence = LocalPresence::new();
+    /// let alice = presence.track("room:1", "alice", "here").await?;
+    /// let before = presence.shared_presences("room:1").await?;
+    /// assert!(std::sync::Arc::ptr_eq(&before, &presence.shared_presences("room:1").await?));
+    /// let _bob = presence.track("room:1", "bob", "").await?;
+    /// assert_eq!((before.len(), presence.shared_presences("room:1").await?.len()), (1, 2));
+    /// alice.update("away").await?;
+    /// assert_eq!(presence.shared_presences("room:1").await?["alice".as_bytes()][0].meta, "away");
+    /// # Ok::<(), headcount_presence::Error>(())
+    /// # }).unwrap();
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Closed`](crate::Error::Closed).
+    fn shared_presences(&self, topic: impl Arg) -> impl Future<Output = Result<Arc<Presences>>> + Send {
+        let row_key = key_of(&topic.arg_bytes());
+        async move {
+            let (kept, copied) = self.handle().read(|state, now| {
+                let kept = state.kept_present(&row_key, now)?;
+                let copied = kept.get().is_none().then(|| state.copy_present(&row_key, now)).transpose();
+                copied.map(|copied| (kept, copied.unwrap_or_default()))
+            })?;
+            Ok(Arc::clone(kept.get_or_init(|| Arc::new(copied.presences()))))
+        }
+    }
+
     /// Follows the sessions that join and leave a topic, beginning with all that are present.
     ///
     /// # Errors

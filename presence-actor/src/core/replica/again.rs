@@ -33,7 +33,7 @@ impl Replica {
     pub(crate) fn hset_again(&mut self, owner: Owner, key: &[u8], pair: [&[u8]; 2], now: WallMs) -> bool {
         let rewrite = |entry: &mut Entry, tag, ledger: &mut Ledger| {
             let Entry::Hash(hash) = entry else { return false };
-            hash.rows.get_mut(pair[0]).is_some_and(|register| register.rewrite(tag, pair[1], ledger))
+            hash.for_change().rows.get_mut(pair[0]).is_some_and(|register| register.rewrite(tag, pair[1], ledger))
         };
         let pairs = || Several(pair.map(Raw).into());
         let action = || Action::Hset { key: Raw(key), pairs: pairs(), owner, seen: Seen::default() };

@@ -1,6 +1,7 @@
 //! Tracked sessions: writing the row of one, and reading who is present.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use headcount_cluster::{NodeId, WallMs};
@@ -8,6 +9,7 @@ use headcount_cluster::{NodeId, WallMs};
 use super::Replica;
 use crate::dot::{OriginIx, Owner};
 use crate::error::{Error, Result};
+use crate::presences::Presences;
 use crate::presences::rows::{KEY_PREFIX, field_of, parse_field};
 use crate::presences::{Copied, PresenceRef, Present};
 use crate::reply::Type;
@@ -33,6 +35,11 @@ impl Replica {
         let field = field_of(reference, key);
         self.hset(owner, row_key, &[&field, meta], now)?;
         Ok((reference, field))
+    }
+
+    /// The place for a topic's list of sessions, which readers share until the list changes.
+    pub(crate) fn kept_present(&self, row_key: &[u8], now: WallMs) -> Result<Arc<OnceLock<Arc<Presences>>>> {
+        Ok(self.fields(row_key, now)?.map(|hash| hash.kept(&self.origins)).unwrap_or_default())
     }
 
     /// Copies the rows of all sessions that are present, so that the rest of the work needs no lock.

@@ -46,7 +46,14 @@ fn in_words(presences: &Presences) -> String {
 }
 
 fn presences(world: &World, node: usize) -> Presences {
-    world.nodes[node].copy_present(&rows::key_of(b"room"), world.now).unwrap().presences()
+    let (state, key) = (&world.nodes[node], rows::key_of(b"room"));
+    let fresh = state.copy_present(&key, world.now).unwrap().presences();
+    assert_eq!(
+        **state.kept_present(&key, world.now).unwrap().get_or_init(|| fresh.clone().into()),
+        fresh,
+        "a kept list is stale"
+    );
+    fresh
 }
 
 fn present(world: &World, node: usize) -> String {
