@@ -13,6 +13,20 @@ export interface Kind {
   milliseconds?: number;
 }
 
+/** The commands that have functions of their own. */
+export interface Commonest {
+  get(handle: number, key: Data): string | null;
+  set(handle: number, key: Data, value: Data): void;
+  incrby(handle: number, key: Data, by: number): number;
+  hget(handle: number, key: Data, field: Data): string | null;
+  hset(handle: number, key: Data, field: Data, value: Data): boolean;
+  sadd(handle: number, key: Data, member: Data): number;
+  sismember(handle: number, key: Data, member: Data): boolean;
+  publish(handle: number, topic: Data, message: Data): number;
+  countKey(handle: number, key: Data, by: number, call: number): number | undefined;
+  countField(handle: number, key: Data, field: Data, by: number, call: number): number | undefined;
+}
+
 export interface Native {
   begin(): number;
   start(options: string, wake: () => void, call: number): number;
@@ -32,14 +46,7 @@ export interface Native {
   run(handle: number, words: Data[], call: number): Piece;
   count(handle: number, words: Data[], call: number): string | undefined;
   compareAndSet(handle: number, key: Data, expected: Data | null, next: Data | null, call: number): Piece;
-  get(handle: number, key: Data): string | null;
-  set(handle: number, key: Data, value: Data): void;
-  incrby(handle: number, key: Data, by: number): number;
-  hget(handle: number, key: Data, field: Data): string | null;
-  hset(handle: number, key: Data, field: Data, value: Data): boolean;
-  sadd(handle: number, key: Data, member: Data): number;
-  sismember(handle: number, key: Data, member: Data): boolean;
-  publish(handle: number, topic: Data, message: Data): number;
+  commonest(): Commonest;
 
   subscribe(handle: number, name: Data, isPattern: boolean, stream: number): void;
   watch(handle: number, key: Data, isPrefix: boolean, stream: number): void;
@@ -90,3 +97,4 @@ export const place = built("headcount.node");
 export const native = require(place) as Native;
 /** Which copy of this code this is in its thread: the first is 0. */
 export const copy = native.begin();
+export const commonest = native.commonest();

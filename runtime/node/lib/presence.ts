@@ -1,6 +1,6 @@
 // The data and the topics of a node. Methods are named after Redis's commands.
 import { type HeadcountError, type Mail, callUser, failure, nextAddress } from "./mail.js";
-import { type Data, type Piece, native } from "./native.js";
+import { type Data, type Piece, commonest, native } from "./native.js";
 
 export type { Data } from "./native.js";
 
@@ -108,11 +108,11 @@ export class Presence<Value extends string | Buffer = string> {
   }
 
   async get(key: Data): Promise<Value | null> {
-    return (this.#isPlain ? native.get(this.#handle, key) : await this.#run("GET", key)) as Value | null;
+    return (this.#isPlain ? commonest.get(this.#handle, key) : await this.#run("GET", key)) as Value | null;
   }
 
   async set(key: Data, value: Data): Promise<void> {
-    if (this.#isPlain) native.set(this.#handle, key, value);
+    if (this.#isPlain) commonest.set(this.#handle, key, value);
     else await this.#run("SET", key, value);
   }
 
@@ -158,15 +158,15 @@ export class Presence<Value extends string | Buffer = string> {
   }
 
   async incr(key: Data): Promise<number> {
-    return this.incrby(key, 1);
+    return this.count(key, 1);
   }
 
   async decr(key: Data): Promise<number> {
-    return this.incrby(key, -1);
+    return this.count(key, -1);
   }
 
   async incrby(key: Data, by: number): Promise<number> {
-    return this.#isPlain && Number.isSafeInteger(by) ? native.incrby(this.#handle, key, by) : ((await this.#run("INCRBY", key, by)) as number);
+    return this.count(key, by);
   }
 
   /** The same for sums beyond 2^53, up to 64 bits: `by` is a whole number such as `5n`. */
@@ -176,7 +176,7 @@ export class Presence<Value extends string | Buffer = string> {
 
   async sadd(key: Data, ...members: Data[]): Promise<number> {
     const [member] = members;
-    if (this.#isPlain && members.length === 1 && member !== undefined) return native.sadd(this.#handle, key, member);
+    if (this.#isPlain && members.length === 1 && member !== undefined) return commonest.sadd(this.#handle, key, member);
     return (await this.#run("SADD", key, ...members)) as number;
   }
 
@@ -189,7 +189,7 @@ export class Presence<Value extends string | Buffer = string> {
   }
 
   async sismember(key: Data, member: Data): Promise<boolean> {
-    return this.#isPlain ? native.sismember(this.#handle, key, member) : (await this.#run("SISMEMBER", key, member)) === 1;
+    return this.#isPlain ? commonest.sismember(this.#handle, key, member) : (await this.#run("SISMEMBER", key, member)) === 1;
   }
 
   async scard(key: Data): Promise<number> {
@@ -202,11 +202,11 @@ export class Presence<Value extends string | Buffer = string> {
 
   /** Resolves with whether the field is new. */
   async hset(key: Data, field: Data, value: Data): Promise<boolean> {
-    return this.#isPlain ? native.hset(this.#handle, key, field, value) : (await this.#run("HSET", key, field, value)) === 1;
+    return this.#isPlain ? commonest.hset(this.#handle, key, field, value) : (await this.#run("HSET", key, field, value)) === 1;
   }
 
   async hget(key: Data, field: Data): Promise<Value | null> {
-    return (this.#isPlain ? native.hget(this.#handle, key, field) : await this.#run("HGET", key, field)) as Value | null;
+    return (this.#isPlain ? commonest.hget(this.#handle, key, field) : await this.#run("HGET", key, field)) as Value | null;
   }
 
   /** Field names are text, also where values are not. */
@@ -231,7 +231,27 @@ export class Presence<Value extends string | Buffer = string> {
   }
 
   async hincrby(key: Data, field: Data, by: number): Promise<number> {
-    return (await this.#run("HINCRBY", key, field, by)) as number;
+    return this.countField(key, field, by);
+  }
+
+  /** @internal As `incrby`, but without a promise where the sum is known at once. */
+  count(key: Data, by: number): number | Promise<number> {
+    if (!Number.isSafeInteger(by)) return this.#run("INCRBY", key, by) as number | Promise<number>;
+    if (this.#isPlain) return commonest.incrby(this.#handle, key, by);
+    const call = nextAddress();
+    return commonest.countKey(this.#handle, key, by, call) ?? (this.#mail.answer(call) as Promise<number>);
+  }
+
+  /** @internal The same for `hincrby`. */
+  countField(key: Data, field: Data, by: number): number | Promise<number> {
+    if (!Number.isSafeInteger(by)) return this.#run("HINCRBY", key, field, by) as number | Promise<number>;
+    const call = nextAddress();
+    return commonest.countField(this.#handle, key, field, by, call) ?? (this.#mail.answer(call) as Promise<number>);
+  }
+
+  /** @internal */
+  get handle(): number {
+    return this.#handle;
   }
 
   /** The same, and the key expires after so many seconds. */
@@ -280,7 +300,7 @@ export class Presence<Value extends string | Buffer = string> {
 
   /** Resolves with the number of subscribers that the message is on its way to. */
   async publish(topic: Data, message: Data): Promise<number> {
-    return this.#isPlain ? native.publish(this.#handle, topic, message) : ((await this.#run("PUBLISH", topic, message)) as number);
+    return this.#isPlain ? commonest.publish(this.#handle, topic, message) : ((await this.#run("PUBLISH", topic, message)) as number);
   }
 
   /** The topics that somebody in the cluster has subscribed to. */

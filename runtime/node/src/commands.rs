@@ -1,17 +1,20 @@
 //! What presences are asked.
 //!
-//! Any command is asked by its words. The commonest have functions of their own, for handles that never wait.
+//! Any command is asked by its words. The commonest have functions of their own.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
 use headcount::{Command, Error, Presence as _, Reply};
+use napi::Env;
+use napi::bindgen_prelude::Object;
 use napi_derive::napi;
 
 use crate::data::{Data, Failure, Piece, failure};
 use crate::handles::{Handle, with};
 use crate::mail::Address;
+use crate::plain::{Plain, function};
 
 /// Asks a command. What is known at once is returned; otherwise the answer comes for `call`.
 #[napi]
@@ -93,6 +96,7 @@ fn piece(reply: &Reply, is_raw: bool) -> Piece {
 }
 
 /// The answer of a command that never waits.
+#[inline]
 fn now<R>(answer: impl Future<Output = Result<R, Error>>) -> Result<R, Failure> {
     let answer = answer.now_or_never().unwrap_or(Err(Error::Closed));
     answer.map_err(|error| failure(&error))
@@ -102,42 +106,40 @@ fn text(value: Option<Bytes>) -> Piece {
     value.map_or(Piece::Nothing, |value| Piece::stored(&value, false))
 }
 
-#[napi]
-pub fn get(number: u32, key: Data) -> Result<Piece, Failure> {
-    with(number, |handle| now(handle.presence.get(&*key)).map(text))
+fn number(count: usize) -> Piece {
+    Piece::Number(count as f64)
 }
 
-#[napi]
-pub fn set(number: u32, key: Data, value: Data) -> Result<(), Failure> {
-    with(number, |handle| now(handle.presence.set(&*key, &*value)))
+fn sum(sum: i64) -> Piece {
+    Piece::Number(sum as f64)
 }
 
-#[napi]
-pub fn incrby(number: u32, key: Data, by: i64) -> Result<i64, Failure> {
-    with(number, |handle| now(handle.presence.incrby(&*key, by)))
-}
+/// Only the last two are for handles that may wait. Their last argument is the address of the answer.
+static COMMONEST: [(&str, Plain); 10] = [
+    ("get", |of, with| with.lend(|[key]| now(of.presence.get(key))).map(text)),
+    ("set", |of, with| with.lend(|[key, value]| now(of.presence.set(key, value))).map(|()| Piece::Later)),
+    ("incrby", |of, with| with.lend(|[key]| now(of.presence.incrby(key, with.whole(2)?))).map(sum)),
+    ("hget", |of, with| with.lend(|[key, field]| now(of.presence.hget(key, field))).map(text)),
+    ("hset", |of, with| with.lend(|[key, field, to]| now(of.presence.hset(key, field, to))).map(Piece::Truth)),
+    ("sadd", |of, with| with.lend(|[key, member]| now(of.presence.sadd(key, member))).map(number)),
+    ("sismember", |of, with| with.lend(|[key, it]| now(of.presence.sismember(key, it))).map(Piece::Truth)),
+    ("publish", |of, with| with.lend(|[topic, message]| now(of.presence.publish(topic, message))).map(number)),
+    ("countKey", |of, with| {
+        let (presence, key, by) = (of.presence.clone(), with.data(1)?, with.whole(2)?);
+        now_or_later(of, with.whole(3)?, async move { presence.incrby(&*key, by).await.map(sum) })
+    }),
+    ("countField", |of, with| {
+        let (presence, key, field, by) = (of.presence.clone(), with.data(1)?, with.data(2)?, with.whole(3)?);
+        now_or_later(of, with.whole(4)?, async move { presence.hincrby(&*key, &*field, by).await.map(sum) })
+    }),
+];
 
+/// An object with the functions of the commonest commands.
 #[napi]
-pub fn hget(number: u32, key: Data, field: Data) -> Result<Piece, Failure> {
-    with(number, |handle| now(handle.presence.hget(&*key, &*field)).map(text))
-}
-
-#[napi]
-pub fn hset(number: u32, key: Data, field: Data, value: Data) -> Result<bool, Failure> {
-    with(number, |handle| now(handle.presence.hset(&*key, &*field, &*value)))
-}
-
-#[napi]
-pub fn sadd(number: u32, key: Data, member: Data) -> Result<u32, Failure> {
-    with(number, |handle| now(handle.presence.sadd(&*key, &*member)).map(|added| added as u32))
-}
-
-#[napi]
-pub fn sismember(number: u32, key: Data, member: Data) -> Result<bool, Failure> {
-    with(number, |handle| now(handle.presence.sismember(&*key, &*member)))
-}
-
-#[napi]
-pub fn publish(number: u32, topic: Data, message: Data) -> Result<u32, Failure> {
-    with(number, |handle| now(handle.presence.publish(&*topic, &*message)).map(|heard| heard as u32))
+pub fn commonest(env: &Env) -> napi::Result<Object<'_>> {
+    let mut functions = Object::new(env)?;
+    for (name, plain) in &COMMONEST {
+        functions.set(name, function(env, plain)?)?;
+    }
+    Ok(functions)
 }

@@ -9,7 +9,7 @@ use napi::bindgen_prelude::{Buffer, FromNapiValue, Null, ToNapiValue, TypeName, 
 use napi::{Status, ValueType, sys};
 
 /// Bytes of a text that need no allocation. Most names and values are shorter.
-const SHORT: usize = 128;
+pub(crate) const SHORT: usize = 128;
 
 /// A text, a number or bytes, as they are stored.
 pub(crate) struct Data(Held);
@@ -52,18 +52,27 @@ impl TypeName for Data {
 impl ValidateNapiValue for Data {}
 
 impl FromNapiValue for Data {
+    #[inline]
     unsafe fn from_napi_value(env: sys::napi_env, value: sys::napi_value) -> napi::Result<Self> {
-        let (mut short, mut length) = ([0; SHORT], 0);
-        // SAFETY: Node hands over both, and writes at most as many bytes as there are, with a zero at the end.
-        let status =
-            unsafe { sys::napi_get_value_string_utf8(env, value, short.as_mut_ptr().cast(), SHORT, &raw mut length) };
-        // A text that was cut ends with a whole character, so up to three bytes may have stayed empty.
-        if status == sys::Status::napi_ok && length < SHORT - 4 {
+        let mut short = [0; SHORT];
+        // SAFETY: Node hands over both.
+        if let Some(length) = unsafe { read_short(env, value, &mut short) } {
             return Ok(Self(Held::Short(short, length)));
         }
         // SAFETY: as above.
         unsafe { Self::other(env, value) }
     }
+}
+
+/// The length of a short text, which then stands in `short`. `env` and `value` must be those of a call that still runs.
+#[inline]
+pub(crate) unsafe fn read_short(env: sys::napi_env, value: sys::napi_value, short: &mut [u8; SHORT]) -> Option<usize> {
+    let mut length = 0;
+    // SAFETY: Node writes at most as many bytes as there are, with a zero at the end.
+    let status =
+        unsafe { sys::napi_get_value_string_utf8(env, value, short.as_mut_ptr().cast(), SHORT, &raw mut length) };
+    // A text that was cut ends with a whole character, so up to three bytes may have stayed empty.
+    (status == sys::Status::napi_ok && length < SHORT - 4).then_some(length)
 }
 
 impl Data {
@@ -102,8 +111,9 @@ fn no_data(kind: ValueType) -> napi::Error {
 #[derive(Debug, Clone)]
 pub(crate) enum Piece {
     Nothing,
-    /// The answer comes later.
+    /// `undefined`: the answer comes later, or there is none.
     Later,
+    Truth(bool),
     Number(f64),
     Text(String),
     Raw(Bytes),
@@ -124,7 +134,7 @@ impl Piece {
     pub(crate) fn bytes(&self) -> usize {
         size_of::<Self>()
             + match self {
-                Self::Nothing | Self::Later | Self::Number(_) => 0,
+                Self::Nothing | Self::Later | Self::Truth(_) | Self::Number(_) => 0,
                 Self::Text(text) => text.len(),
                 Self::Raw(bytes) => bytes.len(),
                 Self::List(pieces) => pieces.iter().map(Self::bytes).sum(),
@@ -149,6 +159,7 @@ impl ToNapiValue for Piece {
             match piece {
                 Self::Nothing => Null::to_napi_value(env, Null),
                 Self::Later => <()>::to_napi_value(env, ()),
+                Self::Truth(truth) => bool::to_napi_value(env, truth),
                 Self::Number(number) => f64::to_napi_value(env, number),
                 Self::Text(text) => String::to_napi_value(env, text),
                 Self::Raw(bytes) => Buffer::to_napi_value(env, Vec::from(bytes).into()),

@@ -8,7 +8,7 @@
 //! - `data`: what JavaScript passes and gets; `table`: what each of its threads has
 //! - `mail`: the queue
 //! - `nodes`: starting, asking and ending nodes
-//! - `handles`: presences, by number; `commands`: what they are asked
+//! - `handles`: presences, by number; `commands`: what they are asked; `plain`: the short way there
 //! - `streams`: subscriptions, watches and tracked sessions; `rooms`: the sockets of this process; `emitters`: reaching
 //!   sockets from outside
 //! - `requests`: questions from node to node; `actors`: calls to hosted actors
@@ -20,6 +20,7 @@ mod emitters;
 mod handles;
 mod mail;
 mod nodes;
+mod plain;
 mod requests;
 mod rooms;
 mod streams;

@@ -4,6 +4,7 @@ import { EventEmitter } from "node:events";
 import type { Presence as ColyseusPresence } from "@colyseus/core" with { "resolution-mode": "import" };
 
 import { failure } from "../mail.js";
+import { commonest } from "../native.js";
 import type { Node, NodeSource } from "../node.js";
 import type { Data } from "../presence.js";
 import { isAnswer } from "./requests.js";
@@ -17,7 +18,7 @@ const data = (value: Value): Data => (typeof value === "boolean" || typeof value
 const all = (values: (Value | Value[])[]): Data[] => values.flat().map(data);
 
 /** Whether Colyseus notes in this hash what a process has. Such fields leave with that process. */
-const isOfProcess = (key: string): boolean => /^(roomcount$|colyseus:user-rooms:)/.test(key);
+const isOfProcess = (key: unknown): boolean => key === "roomcount" || (typeof key === "string" && key.startsWith("colyseus:user-rooms:"));
 
 /** Whether Colyseus counts under this key the requests that want the same room. */
 const isOfRequests = (key: string): boolean => /^ch:/.test(key);
@@ -72,7 +73,7 @@ export class HeadcountPresence implements ColyseusPresence {
   }
 
   publish(topic: string, data: unknown): Promise<void> {
-    return this.shared.told(["publish", topic], this.shared.topics.publish(topic, data));
+    return this.shared.publish(topic, data);
   }
 
   channels(pattern?: string): Promise<string[]> {
@@ -84,7 +85,7 @@ export class HeadcountPresence implements ColyseusPresence {
   }
 
   set(key: string, value: Value): Promise<void> {
-    return this.shared.ask(["set", key], (presence) => presence.set(key, data(value)));
+    return this.shared.askNow("set", key, ({ handle }) => commonest.set(handle, key, data(value)));
   }
 
   setex(key: string, value: Value, seconds: number): Promise<void> {
@@ -98,7 +99,7 @@ export class HeadcountPresence implements ColyseusPresence {
   }
 
   get(key: string): Promise<string | null> {
-    return this.shared.ask(["get", key], (presence) => presence.get(key));
+    return this.shared.askNow("get", key, ({ handle }) => commonest.get(handle, key));
   }
 
   del(key: string): Promise<void> {
@@ -108,6 +109,7 @@ export class HeadcountPresence implements ColyseusPresence {
   }
 
   sadd(key: string, value: Value | Value[]): Promise<number> {
+    if (!Array.isArray(value)) return this.shared.askNow("sadd", key, ({ handle }) => commonest.sadd(handle, key, data(value)));
     return this.shared.ask(["sadd", key], (presence) => presence.sadd(key, ...all([value])));
   }
 
@@ -116,7 +118,7 @@ export class HeadcountPresence implements ColyseusPresence {
   }
 
   sismember(key: string, member: Value): Promise<number> {
-    return this.shared.ask(["sismember", key], async (presence) => Number(await presence.sismember(key, data(member))));
+    return this.shared.askNow("sismember", key, ({ handle }) => Number(commonest.sismember(handle, key, data(member))));
   }
 
   srem(key: string, value: Value | Value[]): Promise<number> {
@@ -133,11 +135,11 @@ export class HeadcountPresence implements ColyseusPresence {
 
   hset(key: string, field: string, value: Value): Promise<boolean> {
     if (isOfProcess(key)) return this.shared.ask(["hset", key], async (presence) => presence.owned().hset(key, field, data(value)));
-    return this.shared.ask(["hset", key], (presence) => presence.hset(key, field, data(value)));
+    return this.shared.askNow("hset", key, ({ handle }) => commonest.hset(handle, key, field, data(value)));
   }
 
   hincrby(key: string, field: string, by: number): Promise<number> {
-    return this.shared.ask(["hincrby", key], async (presence) => presence.homed().hincrby(key, field, by));
+    return this.shared.askNow("hincrby", key, (presence) => presence.homed().countField(key, field, by));
   }
 
   hincrbyex(key: string, field: string, by: number, seconds: number): Promise<number> {
@@ -146,7 +148,7 @@ export class HeadcountPresence implements ColyseusPresence {
   }
 
   hget(key: string, field: string): Promise<string | null> {
-    return this.shared.ask(["hget", key], (presence) => presence.hget(key, field));
+    return this.shared.askNow("hget", key, ({ handle }) => commonest.hget(handle, key, field));
   }
 
   hgetall(key: string): Promise<Record<string, string>> {
@@ -163,11 +165,11 @@ export class HeadcountPresence implements ColyseusPresence {
   }
 
   incr(key: string): Promise<number> {
-    return this.shared.ask(["incr", key], async (presence) => presence.homed().incr(key));
+    return this.shared.askNow("incr", key, (presence) => presence.homed().count(key, 1));
   }
 
   decr(key: string): Promise<number> {
-    return this.shared.ask(["decr", key], async (presence) => presence.homed().decr(key));
+    return this.shared.askNow("decr", key, (presence) => presence.homed().count(key, -1));
   }
 
   llen(key: string): Promise<number> {

@@ -48,6 +48,22 @@ export class Shared {
     return this.told(call, this.#presence ? ask(this.#presence) : this.#data().then(ask));
   }
 
+  /** The same for a question that is mostly answered at once. It makes one promise, where `ask` makes two. */
+  askNow<Answer>(method: string, key: string, ask: (presence: Presence) => Answer | Promise<Answer>): Promise<Answer> {
+    try {
+      const answer = this.#presence ? ask(this.#presence) : this.#data().then(ask);
+      return answer instanceof Promise ? this.told([method, key], answer) : Promise.resolve(answer);
+    } catch (error) {
+      const failure = error as HeadcountError;
+      return this.told([method, key], Promise.reject(failure));
+    }
+  }
+
+  publish(topic: string, data: unknown): Promise<void> {
+    if (!this.#presence || this.topics.isBehind) return this.told(["publish", topic], this.topics.publish(topic, data));
+    return this.askNow("publish", topic, (presence) => this.topics.publishNow(presence, topic, data));
+  }
+
   /** Tells by a warning why a promise is rejected, for callers that drop it. */
   told<Answer>([method, ...args]: Call, promise: Promise<Answer>): Promise<Answer> {
     promise.catch((error: unknown) => {

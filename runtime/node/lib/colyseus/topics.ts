@@ -2,6 +2,7 @@
 import type { EventEmitter } from "node:events";
 
 import { callUser } from "../mail.js";
+import { commonest } from "../native.js";
 import type { Ending, Presence } from "../presence.js";
 import { UNANSWERED, requestIn } from "./requests.js";
 
@@ -10,15 +11,32 @@ const AGAIN = 20; // ms
 
 export type Callback = (message: unknown) => void;
 
+const encode = (data: unknown): string => JSON.stringify(data === undefined ? false : data);
+
 export class Topics {
   readonly #callbacks: EventEmitter;
   readonly #presence: () => Promise<Presence>;
   /** What is subscribed to, or is about to be. */
   readonly #subscriptions = new Map<string, Promise<Ending>>();
+  #waiting = 0;
 
   constructor(callbacks: EventEmitter, presence: () => Promise<Presence>) {
     this.#callbacks = callbacks;
     this.#presence = presence;
+  }
+
+  /** Whether calls wait for their turn. A message must not pass them. */
+  get isBehind(): boolean {
+    return this.#waiting > 0;
+  }
+
+  async #inTurn<Answer>(ask: (presence: Presence) => Promise<Answer>): Promise<Answer> {
+    this.#waiting++;
+    try {
+      return ask(await this.#presence()); // eslint-disable-line @typescript-eslint/return-await -- the turn ends with the call
+    } finally {
+      this.#waiting--;
+    }
   }
 
   async add(topic: string, callback: Callback): Promise<void> {
@@ -32,7 +50,7 @@ export class Topics {
   }
 
   #listen(topic: string): Promise<Ending> {
-    const subscription = this.#presence().then((presence) =>
+    const subscription = this.#inTurn((presence) =>
       presence.subscribe(topic, (message) => {
         // One that was replaced while it began would bring each message twice.
         if (this.#subscriptions.get(topic) === subscription) this.#deliver(topic, message);
@@ -58,9 +76,14 @@ export class Topics {
 
   async publish(topic: string, data: unknown, since = Date.now()): Promise<void> {
     // Now, because the caller may change it next.
-    const message = JSON.stringify(data === undefined ? false : data);
-    const subscribers = await (await this.#presence()).publish(topic, message);
+    const message = encode(data);
+    const subscribers = await this.#inTurn((presence) => presence.publish(topic, message));
     if (subscribers === 0) this.#unheard(topic, data, since);
+  }
+
+  publishNow(presence: Presence, topic: string, data: unknown): void {
+    const isUnheard = commonest.publish(presence.handle, topic, encode(data)) === 0;
+    if (isUnheard && Array.isArray(data)) queueMicrotask(() => this.#unheard(topic, data, Date.now()));
   }
 
   /** Answers a request that nobody hears, because its process or room has ended. So no player waits for them. */
