@@ -36,6 +36,8 @@ pub struct ClusterStats {
     pub refused: RefusalCounts,
     /// Frames that were sent, heartbeats included.
     pub frames_out: u64,
+    /// Those of them that calling threads wrote themselves.
+    pub frames_out_by_callers: u64,
     /// Bytes that were sent on links.
     pub bytes_out: u64,
     /// Frames that came, heartbeats included.

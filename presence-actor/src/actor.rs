@@ -12,6 +12,8 @@ use std::time::Duration;
 
 use actix::{Actor, ActorFutureExt as _, AsyncContext, Context, StreamHandler, WrapFuture as _};
 use bytes::Bytes;
+use futures::StreamExt as _;
+use headcount_cluster::codec::CodecError;
 use headcount_cluster::{Class, ClusterEvent, GoneReason, Link, LinkFull, Member, MemberState, Origin};
 use tokio::sync::mpsc;
 use tracing::{debug, error, warn};
@@ -24,6 +26,15 @@ use crate::told;
 
 /// How often deadlines are looked at. Readers hide an expired key by themselves at once.
 pub const TIME_INTERVAL: Duration = Duration::from_millis(50);
+
+/// How long a confirmation waits for a frame that takes it along.
+pub const CONFIRMATION_DELAY: Duration = Duration::from_millis(3);
+
+/// Events of the cluster that are taken before anything follows from them.
+const EVENTS_AT_ONCE: usize = 64;
+
+/// A frame below this size has a call, or a few operations.
+const SMALL_BYTES: usize = 256;
 
 /// What the actor tells its owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -60,7 +71,11 @@ pub struct PresenceActor {
     tell: mpsc::UnboundedSender<PresenceEvent>,
     /// Hears what arrives on direct topics.
     direct: Box<dyn Fn(Arrival)>,
+    /// The peer of the last frame. It may wait for an answer, so it is served first.
+    last_heard: Option<Origin>,
     working: bool,
+    /// Whether a timer will release the confirmations that are held.
+    releasing: bool,
 }
 
 impl fmt::Debug for PresenceActor {
@@ -80,7 +95,17 @@ impl PresenceActor {
     ) -> Self {
         let node = shared.read(|state, _| state.name().to_owned());
         let direct = Box::new(direct);
-        Self { shared, node, links: BTreeMap::new(), cluster: Some(cluster), tell, direct, working: false }
+        Self {
+            shared,
+            node,
+            links: BTreeMap::new(),
+            cluster: Some(cluster),
+            tell,
+            direct,
+            last_heard: None,
+            working: false,
+            releasing: false,
+        }
     }
 
     fn tell(&self, event: PresenceEvent) {
@@ -89,10 +114,25 @@ impl PresenceActor {
     }
 
     /// Sends what is due wherever there is room.
-    fn pump(&mut self) {
-        let owed = self.shared.write(|state, _| state.owed());
+    fn pump(&mut self, context: &mut Context<Self>) {
+        let (mut owed, holds) = self.shared.write(|state, _| (state.owed(), state.holds_confirmations()));
+        if holds && !std::mem::replace(&mut self.releasing, true) {
+            context.run_later(CONFIRMATION_DELAY, |actor, _| {
+                actor.releasing = false;
+                actor.shared.on_topics(State::release_confirmations);
+            });
+        }
+        owed.sort_by_key(|origin| Some(*origin) != self.last_heard);
         for origin in owed {
             let Some(link) = self.links.get(&origin) else { continue };
+            link.shut_line();
+            // Mostly a few small frames are due, and one hold of the lock takes them all.
+            if link.is_calm() {
+                let (frames, has_rest) = self.shared.on_topics(|state| (state.poll_few(origin), state.owes(origin)));
+                if !(frames.into_iter().all(|frame| self.send(link, Class::Stream, frame)) && has_rest) {
+                    continue;
+                }
+            }
             self.pump_class(origin, link, Class::Stream, State::poll_stream);
             // One after the other, so that what is small waits for little.
             while link.is_calm() && self.pump_one(origin, link, Class::Stream, State::poll_part) {}
@@ -112,7 +152,10 @@ impl PresenceActor {
 
     /// Sends the next frame. Returns whether there was one and the link goes on.
     fn pump_one(&self, origin: Origin, link: &Link, class: Class, poll: Poll) -> bool {
-        let Some(frame) = self.shared.write_in_turn(|state, _| poll(state, origin)) else { return false };
+        self.shared.write_in_turn(|state, _| poll(state, origin)).is_some_and(|frame| self.send(link, class, frame))
+    }
+
+    fn send(&self, link: &Link, class: Class, frame: Bytes) -> bool {
         match link.try_send(class, frame) {
             Ok(()) => true,
             Err(LinkFull::Closed(_)) => false,
@@ -182,22 +225,24 @@ impl PresenceActor {
                 self.tell(PresenceEvent::Member { member, state: MemberState::Down, reason: None });
             }
             ClusterEvent::MemberGone(member, reason) => {
-                self.links.remove(&member.origin());
+                self.unlink(member.origin());
                 self.start_work(context);
                 self.tell(PresenceEvent::Member { member, state: MemberState::Gone, reason: Some(reason) });
             }
             ClusterEvent::LinkUp { peer, link } => {
                 debug!(node = %self.node, peer = %peer.node, "link up");
+                self.shared.lines.lock().insert(peer.origin(), Arc::clone(link.line()));
                 self.links.insert(peer.origin(), link);
             }
             ClusterEvent::LinkDown { peer, reason, .. } => {
                 debug!(node = %self.node, peer = %peer.node, reason, "link down");
-                self.links.remove(&peer.origin());
+                self.unlink(peer.origin());
             }
             ClusterEvent::Reincarnated { old, new } => {
                 warn!(node = %self.node, old = %old.incarnation, new = %new.incarnation, "peers had given this node up; it goes on under \
                     a new incarnation and writes again what it owns");
                 self.links.clear();
+                self.shared.lines.lock().clear();
                 self.start_work(context);
                 self.tell(PresenceEvent::Reincarnated(new));
             }
@@ -209,6 +254,39 @@ impl PresenceActor {
             | ClusterEvent::SeedsTried { .. }
             | ClusterEvent::Refused
             | ClusterEvent::Alone { .. } => {}
+        }
+    }
+
+    fn unlink(&mut self, peer: Origin) {
+        self.links.remove(&peer);
+        self.shared.lines.lock().remove(&peer);
+    }
+
+    /// Small frames share one hold of the lock: to hand it to a waiting caller after each costs more than they do.
+    fn take_frames(&self, from: Origin, frames: &[Bytes]) {
+        let (mut frames, mut handled) = (frames.iter(), Ok::<_, CodecError>(true));
+        while let Ok(true) = handled {
+            handled = self.shared.write_in_turn(|state, now| {
+                state.handle_rest(now)?;
+                while !state.has_rest()
+                    && let Some(frame) = frames.next()
+                {
+                    state.handle_frame(from, frame, now)?;
+                    state.settle(now);
+                    if state.homed_has_work(now) {
+                        break;
+                    }
+                }
+                Ok(state.has_rest() || frames.len() > 0)
+            });
+        }
+        if let Err(garbage) = handled
+            && let Some(link) = self.links.get(&from)
+        {
+            let peer = link.peer();
+            warn!(node = %self.node, peer = %peer.node, addr = %peer.addr, "closing the link with {}, which sent a frame that \
+                cannot be decoded: {garbage}", peer.node);
+            link.close(format!("a frame could not be understood: {garbage}"));
         }
     }
 
@@ -224,9 +302,12 @@ impl Actor for PresenceActor {
 
     fn started(&mut self, context: &mut Self::Context) {
         if let Some(events) = self.cluster.take() {
-            context.add_stream(futures::stream::unfold(events, |mut events| async {
-                events.recv().await.map(|event| (event, events))
-            }));
+            context.add_stream(
+                futures::stream::unfold(events, |mut events| async {
+                    events.recv().await.map(|event| (event, events))
+                })
+                .ready_chunks(EVENTS_AT_ONCE),
+            );
         }
         context.add_stream(futures::stream::unfold(Arc::clone(&self.shared), |shared| async {
             shared.woken().await;
@@ -242,36 +323,34 @@ impl Actor for PresenceActor {
 struct Woken;
 
 impl StreamHandler<Woken> for PresenceActor {
-    fn handle(&mut self, _: Woken, _: &mut Self::Context) {
-        self.pump();
+    fn handle(&mut self, _: Woken, context: &mut Self::Context) {
+        self.pump(context);
     }
 }
 
-impl StreamHandler<ClusterEvent> for PresenceActor {
-    fn handle(&mut self, event: ClusterEvent, context: &mut Self::Context) {
-        match event {
-            ClusterEvent::Frame { from, payload, .. } => {
-                let first = |state: &mut State, now| state.handle_frame(from, &payload, now).map(|()| state.has_rest());
-                let mut handled = self.shared.write_in_turn(first);
-                while let Ok(true) = handled {
-                    handled = self.shared.write_in_turn(State::handle_rest);
-                }
-                if let Err(garbage) = handled
-                    && let Some(link) = self.links.get(&from)
+impl StreamHandler<Vec<ClusterEvent>> for PresenceActor {
+    fn handle(&mut self, events: Vec<ClusterEvent>, context: &mut Self::Context) {
+        let mut events = events.into_iter().peekable();
+        while let Some(event) = events.next() {
+            if let ClusterEvent::Frame { from, payload, .. } = event {
+                let mut frames = vec![payload];
+                while let Some(ClusterEvent::Frame { payload, .. }) = events.next_if(|next| is_small_frame(next, from))
                 {
-                    let peer = link.peer();
-                    warn!(node = %self.node, peer = %peer.node, addr = %peer.addr, "closing the link with {}, which sent a frame that \
-                        cannot be decoded: {garbage}", peer.node);
-                    link.close(format!("a frame could not be understood: {garbage}"));
+                    frames.push(payload);
                 }
-                self.start_work(context);
-            }
-            event => {
+                self.take_frames(from, &frames);
+                self.last_heard = Some(from);
+            } else {
                 self.shared.write(|state, now| state.handle_cluster(&event, now));
                 self.follow(event, context);
             }
         }
         self.hand_on();
+        self.start_work(context);
         self.shared.wake();
     }
+}
+
+fn is_small_frame(event: &ClusterEvent, of: Origin) -> bool {
+    matches!(event, ClusterEvent::Frame { from, payload, .. } if *from == of && payload.len() < SMALL_BYTES)
 }

@@ -23,6 +23,9 @@ pub(crate) const LINK_PROTOCOL_WITH_VOTES: u16 = 2;
 /// The version of the link protocol from which on large messages travel in parts.
 pub(crate) const LINK_PROTOCOL_WITH_PARTS: u16 = 3;
 
+/// The version of the link protocol from which on confirmations wait, unless the writer does.
+pub(crate) const LINK_PROTOCOL_WITH_AWAITS: u16 = 4;
+
 /// A version vector on the wire.
 pub(crate) type WireVector = Vec<(Origin, u64)>;
 
@@ -122,6 +125,9 @@ pub(crate) enum Frame {
     /// follow. `after` is the last of the sender's own operations before it. It goes only to nodes that speak
     /// [`LINK_PROTOCOL_WITH_PARTS`].
     Part { after: u64, is_last: bool },
+    /// The sender waits for `Applied` up to this operation. It goes only to nodes that speak
+    /// [`LINK_PROTOCOL_WITH_AWAITS`].
+    Awaits { seq: u64 },
 }
 
 /// A number of subscribers.
@@ -209,6 +215,7 @@ pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
         }
         Frame::Ops { first: seq, .. }
         | Frame::Applied { seq }
+        | Frame::Awaits { seq }
         | Frame::Messages { after: seq, .. }
         | Frame::Part { after: seq, .. }
         | Frame::Ask { number: seq, .. }
@@ -374,6 +381,7 @@ mod tests {
             (Frame::Forget { node: NodeId::new("n").unwrap() }, 26),
             (Frame::Missed { topic: None, count: 1 }, 27),
             (Frame::Part { after: 1, is_last: true }, 28),
+            (Frame::Awaits { seq: 1 }, 29),
         ];
         for (frame, number) in frames {
             let bytes = encode(&frame);

@@ -3,16 +3,18 @@
 //! A [`Link`] only queues; the session that owns the socket empties the queue. It is cheap to clone and lives on one
 //! thread. Order is kept within a class. Invariant: once a link was stopped it accepts nothing and delivers nothing, so
 //! that code with an old one cannot send to the wrong incarnation. The parts that decide something are pure: [`frame`],
-//! [`handshake`], [`client`], [`outbox`].
+//! [`handshake`], [`client`], [`outbox`]. Other threads reach an idle link by its [`Line`].
 
 pub mod client;
 pub mod frame;
 pub mod handshake;
+pub mod line;
 pub mod outbox;
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,6 +22,7 @@ use tokio::sync::Notify;
 
 use crate::config::ClusterConfig;
 use crate::event::{Class, Member};
+use line::Line;
 use outbox::{Outbox, PushRefused};
 
 /// Where to send to one peer. Clones are the same link.
@@ -33,7 +36,7 @@ struct Shared {
     peer: Member,
     version: u16,
     outbox: RefCell<Outbox>,
-    outbox_changed: Notify,
+    line: Arc<Line>,
     stop_reason: RefCell<Option<String>>,
     stopped: Notify,
     goodbye_confirmed: Cell<bool>,
@@ -54,7 +57,7 @@ impl Link {
                     config.outbox_stream_bytes,
                     config.outbox_bulk_bytes,
                 )),
-                outbox_changed: Notify::new(),
+                line: Arc::default(),
                 stop_reason: RefCell::new(None),
                 stopped: Notify::new(),
                 goodbye_confirmed: Cell::new(false),
@@ -80,12 +83,22 @@ impl Link {
         let pushed = self.shared.outbox.borrow_mut().push(class, payload);
         match pushed {
             Ok(()) => {
-                self.shared.outbox_changed.notify_one();
+                self.shared.line.changed.notify_one();
                 Ok(())
             }
             Err((PushRefused::Full, payload)) => Err(LinkFull::Full(payload)),
             Err((PushRefused::Closed, payload)) => Err(LinkFull::Closed(payload)),
         }
+    }
+
+    /// The way for other threads, while nothing waits here.
+    pub fn line(&self) -> &Arc<Line> {
+        &self.shared.line
+    }
+
+    /// Keeps other threads off the line until all is written that this task queues before it next waits.
+    pub fn shut_line(&self) {
+        self.shared.line.shut();
     }
 
     /// Bytes that wait in a class, frame headers included.
@@ -140,6 +153,7 @@ impl Link {
     /// Something has come on the connection.
     pub fn heard(&self, now: Duration) {
         self.shared.last_heard.set(now);
+        self.shared.line.heard();
     }
 
     /// When something came last.
@@ -158,15 +172,12 @@ impl Link {
     }
 
     pub(crate) fn wake_sender(&self) {
-        self.shared.outbox_changed.notify_one();
-    }
-
-    pub(crate) async fn outbox_changed(&self) {
-        self.shared.outbox_changed.notified().await;
+        self.shared.line.changed.notify_one();
     }
 
     /// Ends the link: nothing is sent or delivered from here on. The first reason stays.
     pub(crate) fn stop(&self, reason: impl Into<String>) {
+        self.shut_line();
         self.shared.outbox.borrow_mut().close();
         self.shared.stop_reason.borrow_mut().get_or_insert_with(|| reason.into());
         self.shared.stopped.notify_waiters();

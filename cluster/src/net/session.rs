@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf};
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{debug, warn};
@@ -21,6 +21,7 @@ use super::hub::Hub;
 use crate::event::{Class, ClusterEvent};
 use crate::link::Link;
 use crate::link::frame::{ControlFrame, FrameDecoder, FrameError, header};
+use crate::link::line::Writer;
 
 /// Frames are gathered until a write has this size.
 const WRITE_BYTES: usize = 128 << 10;
@@ -40,7 +41,7 @@ enum End {
 /// Runs a registered link until it ends, and tells the hub.
 pub(crate) async fn run(hub: &Rc<Hub>, stream: Box<dyn Stream>, link: &Link) {
     let (reader, writer) = tokio::io::split(stream);
-    let writing = write(Rc::clone(hub), link.clone(), writer);
+    let writing = write(Rc::clone(hub), link.clone(), Box::pin(writer));
     let mut writing = AbortOnDropHandle::new(tokio::task::spawn_local(writing));
     let end = {
         let mut reading = pin!(read(hub, link, reader));
@@ -128,7 +129,7 @@ async fn deliver(hub: &Rc<Hub>, link: &Link, decoder: &mut FrameDecoder) -> Resu
     Ok(false)
 }
 
-async fn write(hub: Rc<Hub>, link: Link, mut writer: WriteHalf<Box<dyn Stream>>) -> io::Result<()> {
+async fn write(hub: Rc<Hub>, link: Link, mut writer: Writer) -> io::Result<()> {
     let mut batch = Batch::default();
     loop {
         batch.gather(&link);
@@ -136,7 +137,15 @@ async fn write(hub: Rc<Hub>, link: Link, mut writer: WriteHalf<Box<dyn Stream>>)
             if link.outbox_mut().is_finished() {
                 return writer.shutdown().await;
             }
-            link.outbox_changed().await;
+            let left;
+            (writer, left) = link.line().lend(writer).await;
+            hub.count(|stats| {
+                stats.frames_out += left.frames;
+                stats.frames_out_by_callers += left.frames;
+                stats.bytes_out += left.bytes;
+            });
+            writer.write_all(&left.unsent).await?;
+            writer.flush().await?;
             continue;
         }
         writer.write_all(&batch.bytes).await?;

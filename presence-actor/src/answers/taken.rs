@@ -3,8 +3,9 @@
 //! The home of a key pops an element once. But a second home that could not know of the first may have popped it too,
 //! for another caller. Only the callers know which of them received the element.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
 
+use foldhash::fast::FixedState;
 use headcount_cluster::Origin;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -35,7 +36,8 @@ pub(crate) enum Fate {
 /// The pops of the latest elements, as far as this node has heard of them.
 #[derive(Debug, Default)]
 pub(crate) struct TakenElements {
-    takes: BTreeMap<ElementKey, SmallVec<[Take; 1]>>,
+    /// Every node looks here three times for each pop, and never goes through it.
+    takes: HashMap<ElementKey, SmallVec<[Take; 1]>, FixedState>,
     in_order: VecDeque<ElementKey>,
 }
 

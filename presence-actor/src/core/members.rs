@@ -108,8 +108,8 @@ impl State {
             self.attend_keepers(now);
         }
         self.drop_answers(origin);
-        self.homed_peer_changed(origin, now);
         self.view_changed();
+        self.homed_peer_changed(origin, now);
         self.notices.forget(origin);
         true
     }
@@ -118,6 +118,7 @@ impl State {
     pub fn handle_reincarnated(&mut self, member: &Member, now: WallMs) {
         let old = self.origin();
         self.replica.reincarnate(member.origin(), now);
+        self.view_changed();
         self.forsake_calls(old, now);
         for peer in self.peers.values_mut() {
             // What was confirmed, and how far it was pushed, speaks of the old stream.
@@ -125,7 +126,6 @@ impl State {
             peer.link.cursor = None;
         }
         self.heard_by_somebody = 0;
-        self.view_changed();
     }
 
     /// Whether more than half of the members are Up, this node included.

@@ -38,6 +38,7 @@ pub use self::disk::{Checkpoint, Restore};
 pub use self::event::StateEvent;
 use self::homed::Homed;
 use self::notices::Notices;
+use self::peer::confirmations::Confirmations;
 pub use self::peer::fleet::Shortfall;
 use self::peer::forgetting::Forgetting;
 use self::peer::load::Loading;
@@ -87,6 +88,9 @@ pub struct State {
     events: VecDeque<StateEvent>,
     /// Whether something may be waiting to be sent.
     output: bool,
+    /// A peer for which a call or a message waits. A second one sets `output`.
+    addressee: Option<Origin>,
+    confirmations: Confirmations,
     rng: SmallRng,
     stats: Stats,
     notices: Notices,
@@ -137,6 +141,8 @@ impl State {
             gaps: Gaps::default(),
             events: VecDeque::new(),
             output: false,
+            addressee: None,
+            confirmations: Confirmations::default(),
             rng: SmallRng::seed_from_u64(seed),
             stats: Stats::default(),
             notices: Notices::default(),
@@ -157,7 +163,13 @@ impl State {
     /// Whether there may be something to send; asking clears it.
     pub fn take_output(&mut self) -> bool {
         self.tell_peers_of_writes();
-        std::mem::take(&mut self.output)
+        std::mem::take(&mut self.output) | self.addressee.take().is_some()
+    }
+
+    /// The peer for which the last input has brought something, if there is just one and nothing else waits for it. The
+    /// caller sees to it.
+    pub(crate) fn take_addressee(&mut self) -> Option<Origin> {
+        self.addressee.take_if(|to| !self.output && self.peers.get(to).is_some_and(|peer| peer.outbox.len() == 1))
     }
 
     fn tell_peers_of_writes(&mut self) {
@@ -204,6 +216,7 @@ impl State {
     /// Ends the node: all commands fail from now on and subscriptions end. Rows stay as they are.
     pub fn close(&mut self) {
         self.replica.closed = true;
+        self.await_confirmations();
         self.topics.close();
         self.close_homed();
         self.replica.keyspace.watches.close();

@@ -38,7 +38,7 @@ impl<T: HasHandle> Presence for T {
     async fn publish(&self, topic: impl Arg, message: impl Arg) -> Result<usize> {
         let (topic, message, shared) = (topic.arg_bytes(), message.arg_bytes(), &self.handle().scope.shared);
         if message.len() < SHARED_BYTES {
-            return shared.on_topics(|state| state.publish(&topic, &message));
+            return shared.post(|state| state.publish(&topic, &message)).0;
         }
         // To copy a large message takes longer than others should wait for this node.
         shared.read(|state, _| state.check_publish(&topic, &message))?;

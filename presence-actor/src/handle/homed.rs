@@ -25,16 +25,19 @@ impl ClusterPresence {
         let pops = if let HomedCommand::Pop { end, key, .. } = &command { Some((*end, key.clone())) } else { None };
         let begun = self.write(|state, _, now| {
             let wanted = state.peers_needed(self.within.ack)?;
-            Ok((state.call(command, now)?, wanted))
+            Ok((state.call(command, now)?, wanted, state.limits().home_wait, state.take_addressee()))
         });
-        let (started, wanted) = begun?;
+        let (started, wanted, wait, home) = begun?;
+        home.inspect(|home| shared.send(*home));
         let Carried { answer, dot } = match started {
             Started::Carried(carried) => carried,
             Started::Later { number, outcome } => {
-                let mut call = OpenCall { shared, number, pops: pops.clone(), outcome };
-                let wait = self.read(|state, _| state.limits().home_wait);
+                let mut call = OpenCall { shared, number, pops: pops.clone(), outcome, has_ended: false };
                 match tokio::time::timeout(wait, &mut call.outcome).await {
-                    Ok(outcome) => outcome.unwrap_or(Err(Error::Closed))?,
+                    Ok(outcome) => {
+                        call.has_ended = true;
+                        outcome.unwrap_or(Err(Error::Closed))?
+                    }
                     Err(_) => return Err(self.write(|state, _, _| state.give_up_call(number))),
                 }
             }
@@ -42,6 +45,7 @@ impl ClusterPresence {
         if wanted == 0 {
             return Ok(answer);
         }
+        shared.on_topics(State::await_confirmations);
         let element = pops.and_then(|(end, key)| Some((end, key, answer.value()?.clone())));
         let mut unconfirmed = UnconfirmedPop { shared, element };
         let confirmed = |state: &State| dot.map_or(wanted, |dot| state.peers_that_have(dot));
@@ -107,10 +111,14 @@ struct OpenCall<'a> {
     /// The list that it pops from, if it does.
     pops: Option<(End, Blob)>,
     outcome: oneshot::Receiver<Result<Carried>>,
+    has_ended: bool,
 }
 
 impl Drop for OpenCall<'_> {
     fn drop(&mut self) {
+        if self.has_ended {
+            return;
+        }
         self.shared.write(|state, _| {
             state.give_up_call(self.number);
             self.outcome.close();

@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak};
 
 use headcount_cluster::WallMs;
 
-pub use self::shared::Shared;
+pub use self::shared::{Sending, Shared};
 use crate::ack::AckWithin;
 use crate::core::{Replica, State};
 use crate::dot::Owner;
@@ -115,7 +115,11 @@ impl ClusterPresence {
     pub(crate) fn begin<R>(&self, write: impl FnOnce(&mut Replica, Owner, WallMs) -> Result<R>) -> Result<Written<R>> {
         self.write(|state, owner, now| {
             let wanted = state.peers_needed(self.within.ack)?;
-            Ok(Written { value: write(&mut state.replica, owner, now)?, wanted, seq: state.written() })
+            let value = write(&mut state.replica, owner, now)?;
+            if wanted > 0 {
+                state.await_confirmations();
+            }
+            Ok(Written { value, wanted, seq: state.written() })
         })
     }
 

@@ -3,14 +3,16 @@
 //! One lock around one core. A command takes it, runs to its end (some hundred nanoseconds) and lets go; a mailbox
 //! round trip from another thread would cost thirty microseconds. Readers share it. The actor
 //! takes the same lock for what peers send, a slice at a time. After a write that peers must hear of, the actor is
-//! woken, but only when it sleeps.
+//! woken, but only when it sleeps. What goes to one peer alone the calling thread writes itself, where the link is idle.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use headcount_cluster::{WallClock, WallMs};
-use parking_lot::{RwLock, RwLockWriteGuard};
+use headcount_cluster::link::line::Line;
+use headcount_cluster::{Origin, WallClock, WallMs};
+use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use tokio::sync::{Notify, watch};
 
 use crate::core::State;
@@ -30,6 +32,8 @@ pub struct Shared {
     /// Whether the actor has been woken and has not begun to look.
     awake: AtomicBool,
     wake: Notify,
+    /// Of the links that the state knows. A line is locked before the state, never after.
+    pub(crate) lines: Mutex<BTreeMap<Origin, Arc<Line>>>,
     /// Changes whenever peers may have confirmed something.
     progress: watch::Sender<()>,
 }
@@ -52,6 +56,7 @@ impl Shared {
             attended,
             awake: AtomicBool::new(false),
             wake: Notify::new(),
+            lines: Mutex::default(),
             progress: watch::Sender::new(()),
         })
     }
@@ -121,6 +126,27 @@ impl Shared {
         result
     }
 
+    /// As [`on_topics`](Self::on_topics), for a call or a message. The caller drops the [`Sending`] when it holds no lock.
+    pub fn post<R>(&self, change: impl FnOnce(&mut State) -> R) -> (R, Sending<'_>) {
+        self.on_topics(|state| (change(state), Sending { shared: self, to: state.take_addressee() }))
+    }
+
+    /// Writes what waits for a peer, or leaves that to the actor.
+    pub(super) fn send(&self, to: Origin) {
+        let (line, mut has_rest) = (self.lines.lock().get(&to).cloned(), true);
+        if let Some(line) = line {
+            line.write(self.now(), || {
+                let mut state = self.lock();
+                let frames = state.poll_few(to);
+                has_rest = state.owes(to);
+                frames
+            });
+        }
+        if has_rest {
+            self.wake();
+        }
+    }
+
     /// Ends a write, and wakes the actor when there is something to send.
     fn let_go(&self, mut state: RwLockWriteGuard<'_, State>, unlock: impl FnOnce(RwLockWriteGuard<'_, State>)) {
         let output = state.take_output();
@@ -176,6 +202,7 @@ impl Shared {
     /// Waits until every ready peer in reach has what this node has written so far, for `subscribe_wait` at most.
     pub async fn spread(&self) {
         let (seq, wait) = self.read(|state, _| (state.written(), state.limits().subscribe_wait));
+        self.on_topics(State::await_confirmations);
         self.wait_until(wait, |state| state.has_spread(seq)).await;
     }
 
@@ -189,5 +216,20 @@ impl Shared {
         self.wait_until(timeout, |state| confirmed(state) >= wanted).await;
         let confirmed = self.read(|state, _| confirmed(state));
         if confirmed >= wanted { Ok(()) } else { Err(confirmed) }
+    }
+}
+
+/// Sends what was [posted](Shared::post) when it is dropped.
+#[derive(Debug)]
+pub struct Sending<'a> {
+    shared: &'a Shared,
+    to: Option<Origin>,
+}
+
+impl Drop for Sending<'_> {
+    fn drop(&mut self) {
+        if let Some(to) = self.to {
+            self.shared.send(to);
+        }
     }
 }

@@ -46,7 +46,9 @@ async fn compare() {
     println!("thousand calls a second, median of {ROUNDS} rounds; of three nodes each calls in turn\n");
     println!("{:38}one at a time{:27}{AT_ONCE} at once", "", "");
     println!("{:26}{}", "", "    Local   cluster     Redis  ".repeat(2));
-    for call in Call::ALL {
+    // A word on the command line chooses rows.
+    let word = std::env::args().skip(1).find(|word| !word.starts_with('-')).unwrap_or_default();
+    for call in Call::ALL.into_iter().filter(|call| call.label().contains(&word)) {
         let mut cells = Vec::new();
         for tasks in [1, AT_ONCE] {
             let local = rate(call, tasks, std::slice::from_ref(&local), &[]).await;

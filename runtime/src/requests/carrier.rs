@@ -6,6 +6,7 @@
 use futures::future::BoxFuture;
 use headcount_cluster::{NodeId, Origin};
 use headcount_presence::Error;
+use headcount_presence::handle::Sending;
 use headcount_presence::pubsub::direct::Losses;
 
 use super::RequestError;
@@ -46,17 +47,18 @@ pub(crate) trait Carrier: Send + Sync {
 
     /// Sends a request, given in parts, to other nodes. Of each it says how to know that it is lost, or why it is not
     /// on its way.
-    fn ask(
-        &self,
-        to: &To,
-        name: &str,
-        topic: &[u8],
-        payload: &[&[u8]],
-    ) -> Vec<(NodeId, Result<Underway, RequestError>)>;
+    fn ask(&self, to: &To, name: &str, topic: &[u8], payload: &[&[u8]]) -> Posted<'_>;
 
     /// Sends a reply. When the peer cannot be reached any more, it knows, and expects none.
     ///
     /// # Errors
     /// [`TooLong`]; nothing was sent.
     fn reply(&self, peer: Origin, payload: &[&[u8]]) -> Result<(), TooLong>;
+}
+
+/// What has become of a request, for each node.
+pub(crate) struct Posted<'a> {
+    pub(crate) nodes: Vec<(NodeId, Result<Underway, RequestError>)>,
+    /// Dropping it may write to a socket.
+    pub(crate) sending: Option<Sending<'a>>,
 }

@@ -89,13 +89,15 @@ impl Exchange {
         let head = envelope::seal(&question);
         // Held until the nodes that were asked are noted, because a reply may be here at once.
         let mut open = self.open.lock();
-        let sent = self.carrier.ask(&to, name, &topic, &[&head, &value]).into_iter();
+        let posted = self.carrier.ask(&to, name, &topic, &[&head, &value]);
         let here = asks_itself.then(|| (self.me.clone(), Ok(None)));
-        let mut asked: Vec<_> = sent.map(|(node, sent)| (node, sent.map(Some))).chain(here).collect();
+        let mut asked: Vec<_> =
+            posted.nodes.into_iter().map(|(node, sent)| (node, sent.map(Some))).chain(here).collect();
         asked.sort_by(|a, b| a.0.cmp(&b.0));
         let nodes = asked.iter().map(|(node, _)| node.clone()).collect();
         open.sent(number, asked);
         drop(open);
+        drop(posted.sending);
         if asks_itself {
             self.receive(self.me.clone(), None, &topic, question, value);
         }

@@ -11,7 +11,7 @@ use headcount_presence::handle::Shared;
 use headcount_presence::pubsub::direct::{DirectMessage, Sent};
 
 use super::RequestError;
-use super::carrier::{Carrier, To, TooLong, Underway};
+use super::carrier::{Carrier, Posted, To, TooLong, Underway};
 use super::envelope::{REPLIES, topic_of};
 
 /// The links of the node with this state.
@@ -44,15 +44,9 @@ impl Carrier for Links {
         self.0.read(|state, _| state.receivers(topic).map(|(node, _)| node.clone()).collect())
     }
 
-    fn ask(
-        &self,
-        to: &To,
-        name: &str,
-        topic: &[u8],
-        payload: &[&[u8]],
-    ) -> Vec<(NodeId, Result<Underway, RequestError>)> {
+    fn ask(&self, to: &To, name: &str, topic: &[u8], payload: &[&[u8]]) -> Posted<'_> {
         let message = DirectMessage::new(topic, payload);
-        self.0.on_topics(|state| {
+        let (nodes, sending) = self.0.post(|state| {
             let nodes: Vec<(NodeId, Option<Origin>)> = match to {
                 To::All => state.receivers(topic).map(|(node, peer)| (node.clone(), Some(peer))).collect(),
                 To::Nodes(nodes) => nodes.iter().map(|node| (node.clone(), state.receiver(topic, node))).collect(),
@@ -71,12 +65,13 @@ impl Carrier for Links {
                 (node, sent)
             };
             nodes.into_iter().map(send).collect()
-        })
+        });
+        Posted { nodes, sending: Some(sending) }
     }
 
     fn reply(&self, peer: Origin, payload: &[&[u8]]) -> Result<(), TooLong> {
         let message = DirectMessage::new(REPLIES, payload);
-        match self.0.on_topics(|state| state.publish_to(peer, &message)) {
+        match self.0.post(|state| state.publish_to(peer, &message)).0 {
             Sent::Full => {
                 tracing::warn!(%peer, "a reply was dropped: the node that asked does not keep up with what it is sent (peer_queue_bytes)");
                 Ok(())

@@ -43,6 +43,8 @@ pub(crate) enum Timer {
     Round,
     /// Deadlines are to be looked at.
     Deadlines,
+    /// Confirmations have waited long enough.
+    Confirmations,
     /// The next slice of work that must not hold others up.
     Work,
     /// A call was not answered in time.

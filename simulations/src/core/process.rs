@@ -190,6 +190,7 @@ impl Process {
             }
             Timer::Round => self.gossip_round(net),
             Timer::Deadlines => self.work(net, Shell::look_at_deadlines),
+            Timer::Confirmations => self.work(net, Shell::release_confirmations),
             Timer::Work => self.work(net, Shell::go_on_working),
             Timer::CallOver(end) => {
                 if self.calls.contains_key(&end) {

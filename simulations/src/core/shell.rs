@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount::{ClusterPresence, Limits, Member};
 use headcount_cluster::{Class, ClusterEvent, GoneReason, Link, Origin, WallClock};
-use headcount_presence::actor::TIME_INTERVAL;
+use headcount_presence::actor::{CONFIRMATION_DELAY, TIME_INTERVAL};
 use headcount_presence::core::{State, StateEvent};
 use headcount_presence::handle::Shared;
 
@@ -29,6 +29,7 @@ pub(super) struct Shell {
     is_working: bool,
     /// Whether deadlines are looked at: only while there are any.
     watches_time: bool,
+    is_releasing: bool,
 }
 
 /// What a look at the state has brought.
@@ -49,7 +50,7 @@ impl Shell {
     pub(super) fn new(me: &Member, limits: Limits, clock: Arc<dyn WallClock>, seed: u64) -> Self {
         let state = State::clustered(me, limits, clock.now(), seed);
         let presence = ClusterPresence::new(&Shared::attended(state, clock));
-        Self { presence, links: BTreeMap::new(), is_working: false, watches_time: false }
+        Self { presence, links: BTreeMap::new(), is_working: false, watches_time: false, is_releasing: false }
     }
 
     pub(super) fn presence(&self) -> &ClusterPresence {
@@ -87,12 +88,22 @@ impl Shell {
         handled.is_ok()
     }
 
-    /// Sees to it that deadlines are looked at while there are any.
+    /// Sees to it that deadlines are looked at while there are any, and that held confirmations are released.
     pub(super) fn watch_time(&mut self, call_later: CallLater<'_>) {
         if !self.watches_time && self.shared().read(|state, _| state.needs_time()) {
             self.watches_time = true;
             call_later(TIME_INTERVAL, Timer::Deadlines);
         }
+        if !self.is_releasing && self.shared().read(|state, _| state.holds_confirmations()) {
+            self.is_releasing = true;
+            call_later(CONFIRMATION_DELAY, Timer::Confirmations);
+        }
+    }
+
+    /// To be called for a [`Timer::Confirmations`].
+    pub(super) fn release_confirmations(&mut self, _: CallLater<'_>) {
+        self.is_releasing = false;
+        self.shared().on_topics(State::release_confirmations);
     }
 
     /// Looks at deadlines: to be called for a [`Timer::Deadlines`].

@@ -97,3 +97,38 @@ fn subscriptions_of_a_node_that_comes_back_from_a_partition_are_known_again() {
         });
     }
 }
+
+#[test]
+#[allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed
+fn messages_keep_their_order_behind_their_writes_whichever_thread_sends_them() {
+    use rand::RngExt as _;
+
+    Simulation::new(1).nodes(2).run_twice(|world| {
+        world.start_all();
+        let reader = world.on("n1", async |presence| {
+            let mut numbers = presence.subscribe("numbers").await.unwrap();
+            [tokio::task::spawn_local(async move {
+                for number in 0..600_u32 {
+                    let Some(headcount::Event::Message { payload, .. }) = numbers.recv().await else { panic!("a gap") };
+                    assert_eq!(payload[..4], number.to_le_bytes());
+                    assert!(presence.sismember("written", number / 3).await.unwrap());
+                }
+            })]
+        });
+        world.on("n0", async |presence| {
+            for number in 0..600_u32 {
+                if number % 3 == 0 {
+                    presence.sadd("written", number / 3).await.unwrap();
+                }
+                let length = if rand::rng().random_ratio(1, 50) { 100_000 } else { 1 };
+                presence.publish("numbers", number.to_le_bytes().repeat(length)).await.unwrap();
+                if rand::random() {
+                    tokio::time::sleep(secs(1) / 500).await;
+                }
+            }
+        });
+        world.until("all have come", secs(10), |_| reader[0].is_finished());
+        world.run_for(secs(3));
+        assert!((100..600).contains(&world.node("n0").stats().cluster.frames_out_by_callers));
+    });
+}

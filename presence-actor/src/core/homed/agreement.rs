@@ -175,7 +175,7 @@ impl State {
     fn tell_silent(&mut self, now: WallMs) {
         let (moment, agreement) = (self.moment(now), &self.homed.agreement);
         let agrees = |origin: &Origin| agreement.is_consented_by(*origin, moment);
-        let silent = self.view().into_iter().filter(|(origin, _)| *origin != self.origin() && !agrees(origin));
+        let silent = self.view().nodes.iter().filter(|(origin, _)| **origin != self.origin() && !agrees(origin));
         let silent: Vec<NodeId> = silent.map(|(_, node)| node.clone()).collect();
         if !silent.is_empty() {
             self.events.push_back(StateEvent::ServesWithout { silent });
@@ -246,7 +246,7 @@ impl State {
         self.may_serve(now);
         let is_complete = self.misses_consents(now) == Some(0);
         let (moment, view) = (self.moment(now), self.view_number());
-        let others: Vec<Origin> = self.view().into_keys().filter(|origin| *origin != self.origin()).collect();
+        let others: Vec<Origin> = self.view().nodes.keys().copied().filter(|origin| *origin != self.origin()).collect();
         let until = self.latest_stamp(view, now);
         let agreement = &mut self.homed.agreement;
         agreement.questions.retain(|_, question| question.asked.is_within(LEASE, moment));

@@ -178,7 +178,7 @@ impl State {
             return Err(Error::TryAgain(TryAgain::NoAnswer));
         }
         let at_once = !self.needs_confirmation() && self.homed.parked.is_empty();
-        if at_once && self.is_home(command.key()) && self.may_serve(now) {
+        if at_once && home == self.origin() && self.may_serve(now) {
             return self.carry_out(&command, None, now).map(Started::Carried);
         }
         let (sender, outcome) = oneshot::channel();

@@ -152,6 +152,7 @@ impl State {
     fn confirm_later(&mut self, caller: Origin, number: u64, dot: Dot) {
         let lapses = self.homed.agreement.lapses();
         self.homed.confirming.insert((caller, number), Confirming { dot, lapses, done: false });
+        self.await_confirmations();
         self.homed.heard_of_progress = true;
     }
 

@@ -24,6 +24,7 @@ mod view;
 mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::OnceLock;
 
 use headcount_cluster::{NodeId, Origin, WallMs};
 
@@ -36,6 +37,7 @@ use self::leaving::Stage;
 use self::parking::Parking;
 use self::quorum::Vote;
 use self::returning::Returning;
+use self::view::View;
 pub(crate) use self::waiting::Popped;
 use self::waiting::{Waiters, Waits};
 use crate::answers::AnsweredCalls;
@@ -50,6 +52,7 @@ pub(crate) struct Homed {
     pub(crate) answered: AnsweredCalls,
     pub(crate) calls: Calls,
     pub(crate) returning: Returning,
+    view: OnceLock<View>,
     vote: Vote,
     stage: Stage,
     /// Live nodes that not all others can reach: no key has its home there.
@@ -78,6 +81,7 @@ impl State {
 
     /// Other nodes may be Up and ready than before.
     pub(crate) fn view_changed(&mut self) {
+        self.homed.view.take();
         self.homed.view_touched = true;
         self.homed.heard_of_progress = true;
         // The home removes an expired key where the node that set the deadline is Gone. The home may be another now,
@@ -146,15 +150,15 @@ impl State {
         }
         let Some(peer) = self.peers.get_mut(to).filter(|peer| peer.is_greeted()) else { return false };
         peer.outbox.send(&frame);
-        self.output = true;
+        self.output |= *self.addressee.get_or_insert(to) != to;
         true
     }
 
     /// A member is Up or Down: those who are there are served, others keep their place.
     pub(crate) fn homed_member_changed(&mut self) {
         self.replica.keyspace.arrived.extend(self.replica.keyspace.awaited.iter().cloned());
-        self.refuse_calls_without_majority();
         self.view_changed();
+        self.refuse_calls_without_majority();
     }
 
     /// What a gossip round brings: agreements are kept fresh while they are needed, and what could not be sent is tried

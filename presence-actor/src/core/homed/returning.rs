@@ -156,6 +156,9 @@ impl State {
     /// Elements of which it is known by now who puts them back go there.
     pub(super) fn put_back_returned(&mut self, now: WallMs) {
         let elements = &self.homed.returning.elements;
+        if elements.is_empty() {
+            return;
+        }
         let by: Vec<PutBackBy> = elements.iter().map(|it| self.put_back_by(it.doubt.as_ref())).collect();
         let decided = std::mem::take(&mut self.homed.returning.elements).into_iter().zip(by);
         let (unknown, decided) = decided.partition::<Vec<_>, _>(|(_, by)| *by == PutBackBy::Unknown);

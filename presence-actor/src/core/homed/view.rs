@@ -1,7 +1,7 @@
 //! Which node is a key's home.
 //!
 //! A node's *view* is the set of nodes that it holds for Up, that are ready, and that all others can reach. A key's
-//! home is a function of the view.
+//! home is a function of the view. Each call needs it several times, so it is kept until `view_changed`.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,26 @@ use headcount_cluster::{NodeId, Origin, ring};
 use crate::core::State;
 use crate::core::peer::Peer;
 
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct View {
+    pub(super) nodes: BTreeMap<Origin, NodeId>,
+    number: u64,
+}
+
 impl State {
     /// The nodes among which keys have their homes.
-    pub(super) fn view(&self) -> BTreeMap<Origin, &NodeId> {
-        let me = self.node.iter().filter(|_| self.is_in_view()).map(|node| (self.origin(), node));
-        me.chain(self.peers_in_view().map(|(origin, peer)| (origin, &peer.member.node))).collect()
+    pub(super) fn view(&self) -> &View {
+        let view = self.homed.view.get_or_init(|| self.make_view());
+        debug_assert_eq!(*view, self.make_view(), "a change of the view was not noted");
+        view
+    }
+
+    fn make_view(&self) -> View {
+        let me = self.node.iter().filter(|_| self.is_in_view()).map(|node| (self.origin(), node.clone()));
+        let nodes: BTreeMap<_, _> =
+            me.chain(self.peers_in_view().map(|(origin, peer)| (origin, peer.member.node.clone()))).collect();
+        let names: Vec<u8> = nodes.keys().flat_map(|origin| origin.0.to_le_bytes()).collect();
+        View { nodes, number: xxhash_rust::xxh3::xxh3_64(&names) }
     }
 
     /// Whether this node is among them.
@@ -32,31 +47,21 @@ impl State {
     }
 
     pub(super) fn view_number(&self) -> u64 {
-        let names: Vec<u8> = self.view_origins().iter().flat_map(|origin| origin.0.to_le_bytes()).collect();
-        xxhash_rust::xxh3::xxh3_64(&names)
-    }
-
-    /// The origins of the view, sorted. It is asked for after each frame, and a map of a large cluster takes long to
-    /// make.
-    fn view_origins(&self) -> Vec<Origin> {
-        let mut origins: Vec<Origin> = self.peers_in_view().map(|(origin, _)| origin).collect();
-        if self.is_in_view() {
-            let me = self.origin();
-            let place = origins.partition_point(|origin| *origin < me);
-            origins.insert(place, me);
-        }
-        origins
+        self.view().number
     }
 
     /// The home of a key, by this node's view.
     pub(crate) fn home_of(&self, key: &[u8]) -> Origin {
-        let view = self.view();
-        let home = ring::home(key, view.values().copied());
-        let found = view.iter().find(|(_, node)| Some(**node) == home).map(|(origin, _)| *origin);
+        if self.peers.is_empty() {
+            return self.origin();
+        }
+        let view = &self.view().nodes;
+        let home = ring::home(key, view.values());
+        let found = view.iter().find(|(_, node)| Some(*node) == home).map(|(origin, _)| *origin);
         found.unwrap_or_else(|| self.origin())
     }
 
     pub(crate) fn is_home(&self, key: &[u8]) -> bool {
-        self.peers.is_empty() || self.home_of(key) == self.origin()
+        self.home_of(key) == self.origin()
     }
 }

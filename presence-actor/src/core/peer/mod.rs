@@ -5,6 +5,7 @@
 //! a slow peer costs no memory and loses no operation. Messages are queued, bounded, and remember after which of
 //! this node's operations they were published, so that a subscriber who reads finds what was written before.
 
+pub(crate) mod confirmations;
 pub(crate) mod fleet;
 pub(crate) mod forgetting;
 pub(crate) mod load;
@@ -21,6 +22,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use headcount_cluster::{GoneReason, Member, NodeId, Origin, WallMs};
 
+use self::confirmations::Confirming;
 use self::repair::Repair;
 use self::snapshot::Serving;
 use crate::answers::Dot;
@@ -94,8 +96,7 @@ pub(crate) struct PeerLink {
     pub(crate) serving: Option<Serving>,
     /// The number of the last pull that was sent to it.
     pub(crate) pulled: Option<u64>,
-    /// Up to where the peer's operations were applied, when the peer has not been told yet.
-    pub(crate) confirmation_owed: Option<u64>,
+    pub(crate) confirming: Confirming,
     /// The version of this node's interest that the peer has confirmed.
     pub(crate) interest_noted: u64,
     /// Whether an operator was told that messages are too long for the peer.
@@ -126,6 +127,16 @@ impl Peer {
 
     pub(crate) fn is_greeted(&self) -> bool {
         self.link.contact == Contact::Greeted
+    }
+
+    /// Whether something is due, when this node has written up to `head`.
+    fn is_owed(&self, head: u64) -> bool {
+        self.is_linked()
+            && (!self.outbox.is_empty()
+                || self.link.cursor.is_some_and(|cursor| cursor <= head)
+                || self.link.confirming.is_due()
+                || !self.link.repairs.is_empty()
+                || self.link.serving.is_some())
     }
 
     /// Whether the peer is known to have an operation: its own it has.
@@ -198,6 +209,7 @@ impl State {
         let peer = self.peers.get_or_add(member);
         peer.broken_links += u32::from(is_replaced);
         peer.link.contact = Contact::Linked;
+        peer.link.confirming = Confirming::new(version);
         peer.outbox.send(&Frame::Hello { known, ready, gone, up, absent });
         peer.elector = peer.elector.linked(version);
         if peer.elector.understands {
@@ -267,14 +279,11 @@ impl State {
     pub fn owed(&mut self) -> Vec<Origin> {
         self.tell_peers_of_writes();
         let head = self.written();
-        self.peers.owed(|peer| {
-            peer.is_linked()
-                && (!peer.outbox.is_empty()
-                    || peer.link.cursor.is_some_and(|cursor| cursor <= head)
-                    || peer.link.confirmation_owed.is_some()
-                    || !peer.link.repairs.is_empty()
-                    || peer.link.serving.is_some())
-        })
+        self.peers.owed(|peer| peer.is_owed(head))
+    }
+
+    pub(crate) fn owes(&self, peer: Origin) -> bool {
+        self.peers.get(&peer).is_some_and(|peer| peer.is_owed(self.written()))
     }
 
     /// Peers with a link, in a fixed order.

@@ -125,6 +125,7 @@ impl State {
             // These come all the time, and no call waits for them.
             Frame::Vector { known, ready, resync } => return self.handle_vector(from, &known, ready, resync),
             Frame::Applied { seq } => return self.handle_applied(from, seq),
+            Frame::Awaits { seq } => return self.handle_awaits(from, seq),
             Frame::InterestNoted { version } => return self.handle_interest_noted(from, version),
             Frame::Pull { number, vector } => self.handle_pull(from, number, vector),
             Frame::BeyondLog { number } => self.handle_beyond_log(from, number),
@@ -377,10 +378,8 @@ impl State {
             next += 1;
         }
         self.observe_stamp(stamp, from, now);
-        if author == from
-            && let Some(peer) = self.peers.get_mut(from)
-        {
-            peer.link.confirmation_owed = Some(self.replica.origins.get(ix).applied);
+        if author == from {
+            self.owe_confirmation(from);
         }
         if !tail.is_empty() {
             let run = run.slice(run.len() - tail.len()..);
@@ -436,10 +435,7 @@ impl State {
                 if state.inbox.is_empty() {
                     state.inbox.waiting_since = None;
                     self.arriving.blocked.remove(&ix);
-                    let (origin, applied) = (state.origin, state.applied);
-                    if let Some(peer) = self.peers.get_mut(origin) {
-                        peer.link.confirmation_owed = Some(applied);
-                    }
+                    self.owe_confirmation(self.origins.name(ix));
                 }
             }
         }

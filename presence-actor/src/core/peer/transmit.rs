@@ -9,7 +9,22 @@ use crate::outbox::Due;
 use crate::wire;
 use crate::wire::Frame;
 
+/// What a calling thread takes for a peer: it begins no frame beyond these bytes.
+const FEW_BYTES: usize = 4096;
+
 impl State {
+    /// The next few frames of the ordered stream to a peer; none while large messages wait.
+    pub(crate) fn poll_few(&mut self, to: Origin) -> Vec<Bytes> {
+        let (mut frames, mut bytes) = (Vec::new(), self.peers.get(&to).map_or(0, |peer| peer.outbox.message_bytes()));
+        while bytes < FEW_BYTES
+            && let Some(frame) = self.poll_stream(to)
+        {
+            bytes += frame.len();
+            frames.push(frame);
+        }
+        frames
+    }
+
     /// The next frame of the ordered stream to a peer; `None` when nothing is due.
     pub fn poll_stream(&mut self, to: Origin) -> Option<Bytes> {
         let head = self.written();
@@ -17,8 +32,8 @@ impl State {
         if peer.outbox.owes_part() {
             return peer.outbox.take_part().map(Bytes::from);
         }
-        if let Some(seq) = peer.link.confirmation_owed.take() {
-            return Some(wire::encode(&Frame::Applied { seq }).into());
+        if let Some(frame) = peer.link.confirming.next_frame() {
+            return Some(wire::encode(&frame).into());
         }
         let waiting = peer.outbox.len();
         let frame = match peer.outbox.due() {

@@ -52,6 +52,7 @@ fn seldom_frames() -> Vec<Frame> {
         Frame::Forget { node: member(7, 1).node },
         Frame::Missed { topic: Some(Blob::from(&b"chat"[..])), count: 2 },
         Frame::Part { after: 0, is_last: true },
+        Frame::Awaits { seq: 2 },
     ]
 }
 
@@ -87,6 +88,7 @@ fn kind(frame: &Frame) -> usize {
         Frame::Forget { .. } => 26,
         Frame::Missed { .. } => 27,
         Frame::Part { .. } => 28,
+        Frame::Awaits { .. } => 29,
     }
 }
 
@@ -95,7 +97,7 @@ fn kind(frame: &Frame) -> usize {
 fn frames_of_every_kind_are_there_to_be_garbled() {
     let frames = honest_frames();
     let kinds: BTreeSet<usize> = frames.iter().map(|frame| kind(&wire::decode(&mut &frame[..]).unwrap())).collect();
-    assert_eq!(kinds, (0..=28).collect());
+    assert_eq!(kinds, (0..=29).collect());
 }
 
 /// All that goes from node to node while two write, one joins, and nobody keeps history.

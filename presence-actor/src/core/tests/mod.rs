@@ -3,6 +3,7 @@
 mod again;
 mod caps;
 mod commands;
+mod confirmations;
 mod conflicts;
 mod convergence;
 mod direct;

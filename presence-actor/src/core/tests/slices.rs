@@ -55,11 +55,7 @@ fn a_frame_of_many_operations_is_applied_and_confirmed_in_slices() {
     loop {
         let node = &world.nodes[1];
         assert!((slices - 1) * SLICE_ROWS < node.stats().rows && node.stats().rows <= slices * SLICE_ROWS);
-        assert_eq!(
-            node.peers[&from].link.confirmation_owed,
-            Some(node.origins.applied(from)),
-            "no more than is applied"
-        );
+        assert_eq!(node.peers[&from].link.confirming.owed, Some(node.origins.applied(from)), "no more than is applied");
         if !world.nodes[1].has_rest() {
             break;
         }

@@ -61,7 +61,7 @@ impl State {
         let Some(to) = self.peers.get_mut(peer).filter(|peer| peer.is_linked()) else { return Sent::NotLinked };
         let sent = match to.post(after, &message.0, queue_bytes) {
             Posted::Queued => {
-                self.output = true;
+                self.output |= *self.addressee.get_or_insert(peer) != peer;
                 return self.direct.queued(peer);
             }
             Posted::Full => Sent::Full,

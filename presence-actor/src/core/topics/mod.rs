@@ -111,7 +111,7 @@ impl State {
             let message = encoded.get_or_insert_with(|| message::encode(topic, &[payload]));
             let posted = peer.post(after, message, self.replica.limits.peer_queue_bytes);
             if posted == Posted::Queued {
-                self.output = true;
+                self.output |= *self.addressee.get_or_insert(origin) != origin;
                 addressed += subscribers as usize;
                 continue;
             }

@@ -30,7 +30,7 @@ use super::members::RedisMembers;
 use super::reply;
 
 use crate::MemberState;
-use crate::requests::carrier::{Carrier, To, TooLong, Underway};
+use crate::requests::carrier::{Carrier, Posted, To, TooLong, Underway};
 use crate::requests::envelope::{self, REPLIES, topic_of};
 use crate::requests::{Exchange, RequestError};
 
@@ -309,15 +309,9 @@ impl Carrier for Post {
         known.peers.iter().filter(|(_, peer)| peer.topics.contains(topic)).map(|(node, _)| node.clone()).collect()
     }
 
-    fn ask(
-        &self,
-        to: &To,
-        name: &str,
-        topic: &[u8],
-        payload: &[&[u8]],
-    ) -> Vec<(NodeId, Result<Underway, RequestError>)> {
+    fn ask(&self, to: &To, name: &str, topic: &[u8], payload: &[&[u8]]) -> Posted<'_> {
         if self.backend.check_open().is_err() {
-            return Vec::new();
+            return Posted { nodes: Vec::new(), sending: None };
         }
         let known = self.known.lock();
         let message = || Word::Message { topic: topic.to_vec() };
@@ -325,7 +319,7 @@ impl Carrier for Post {
             let underway = Underway { peer: peer.origin, since: Losses::default() };
             is_sent.then_some(underway).ok_or_else(|| RequestError::Congested { node: node.clone() })
         };
-        match to {
+        let nodes = match to {
             To::All => {
                 let is_sent = self.send(ALL, message(), payload, None);
                 let serving = known.peers.iter().filter(|(_, peer)| peer.topics.contains(topic));
@@ -341,7 +335,8 @@ impl Carrier for Post {
                 };
                 nodes.iter().map(|node| (node.clone(), send(node))).collect()
             }
-        }
+        };
+        Posted { nodes, sending: None }
     }
 
     fn reply(&self, peer: Origin, payload: &[&[u8]]) -> Result<(), TooLong> {

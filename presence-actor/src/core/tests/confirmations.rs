@@ -1,0 +1,63 @@
+//! When a writer hears that its operations are applied.
+
+use headcount_cluster::link::handshake::PROTOCOL_MAX;
+
+use super::world::World;
+
+/// Node 0 has written, and has sent nothing yet.
+fn written(version: u16) -> World {
+    let mut world = World::new(2);
+    world.cut(0, 1);
+    world.link_in(version, 0, 1);
+    world.hear(0, "topic");
+    world.flush();
+    world.set(0, "k", "v");
+    world
+}
+
+/// Sends only to peers that are owed something, as a shell does.
+fn is_confirmed(world: &mut World) -> bool {
+    for (from, to) in [(0, 1), (1, 0)] {
+        if !world.nodes[from].owed().is_empty() {
+            world.transmit(from, usize::MAX);
+        }
+        while world.deliver(from, to, false) {}
+    }
+    world.nodes[0].unconfirmed() == 0
+}
+
+#[test]
+fn a_confirmation_waits_for_a_frame_for_its_release_or_for_a_writer_that_waits() {
+    let causes: [fn(&mut World); 4] = [
+        |world| _ = world.nodes[1].publish(b"topic", b""),
+        |world| world.nodes[1].release_confirmations(),
+        |world| world.nodes[0].await_confirmations(),
+        |world| world.nodes[0].close(),
+    ];
+    for cause in causes {
+        let mut world = written(PROTOCOL_MAX);
+        assert!(!is_confirmed(&mut world) && world.nodes[1].holds_confirmations());
+        cause(&mut world);
+        assert!(is_confirmed(&mut world));
+    }
+}
+
+#[test]
+fn a_wait_that_comes_before_its_operation_counts_for_that_one_alone() {
+    let mut world = written(PROTOCOL_MAX);
+    world.nodes[0].await_confirmations();
+    assert!(is_confirmed(&mut world));
+    world.set(0, "k", "w");
+    assert!(!is_confirmed(&mut world));
+}
+
+#[test]
+fn a_released_peer_is_confirmed_at_once_and_hears_of_no_wait() {
+    for version in [1, 2] {
+        let mut world = written(version);
+        world.transmit(0, usize::MAX);
+        world.nodes[0].await_confirmations();
+        assert_eq!(world.nodes[0].owed(), []);
+        assert!(is_confirmed(&mut world));
+    }
+}
