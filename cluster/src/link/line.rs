@@ -1,5 +1,5 @@
-//! The writing half of a link's connection, while the link is idle: any thread may write to it, and so need not wake the
-//! node's thread.
+//! The writing half of a link's connection, while the link is idle: any thread may write to it, and so need not wake
+//! the node's thread.
 //!
 //! The link's task lends the writer out when it has written all, and takes it back with what the socket has refused.
 //! Invariant: a thread takes frames from the layer above only while it holds the open line, or has
@@ -56,7 +56,8 @@ pub(crate) struct Left {
 }
 
 impl Line {
-    /// Writes the frames that `take` gives on the stream class, without waiting. Does not call it when the link is busy.
+    /// Writes the frames that `take` gives on the stream class, without waiting. Does not call it when the link is
+    /// busy.
     ///
     /// That includes a second call in one tick of the clock without a word from the peer. It begins a burst, for which
     /// the node's thread needs far fewer system calls.

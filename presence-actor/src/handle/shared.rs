@@ -3,7 +3,8 @@
 //! One lock around one core. A command takes it, runs to its end (some hundred nanoseconds) and lets go; a mailbox
 //! round trip from another thread would cost thirty microseconds. Readers share it. The actor
 //! takes the same lock for what peers send, a slice at a time. After a write that peers must hear of, the actor is
-//! woken, but only when it sleeps. What goes to one peer alone the calling thread writes itself, where the link is idle.
+//! woken, but only when it sleeps. What goes to one peer alone the calling thread writes itself, where the link is
+//! idle.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -126,7 +127,8 @@ impl Shared {
         result
     }
 
-    /// As [`on_topics`](Self::on_topics), for a call or a message. The caller drops the [`Sending`] when it holds no lock.
+    /// As [`on_topics`](Self::on_topics), for a call or a message. The caller drops the [`Sending`] when it holds no
+    /// lock.
     pub fn post<R>(&self, change: impl FnOnce(&mut State) -> R) -> (R, Sending<'_>) {
         self.on_topics(|state| (change(state), Sending { shared: self, to: state.take_addressee() }))
     }

@@ -136,7 +136,7 @@ export class ActorRef {
     this.id = id;
   }
 
-  /** Sends the message with this name, and waits for the reply. Only after `UNKNOWN` may a failed call have been handled. */
+  /** Sends the message with this name, and waits for the reply. After `UNKNOWN` its handler may have run. */
   async ask(name: string, message: unknown = null): Promise<unknown> {
     const json = JSON.stringify(message);
     return JSON.parse(await this.#actors.call((stream) => native.askActor(this.#actors.kind, this.id, name, json, stream)));

@@ -1,7 +1,7 @@
 //! Functions that JavaScript calls without the wrapping of `napi`, which costs more than the commonest commands do.
 //!
-//! That needs N-API itself, and so `unsafe`. All of it rests on one fact: the environment and the values that Node hands
-//! to a function are valid until that function returns. [`Arguments`] exists only for that time.
+//! That needs N-API itself, and so `unsafe`. All of it rests on one fact: the environment and the values that Node
+//! hands to a function are valid until that function returns. [`Arguments`] exists only for that time.
 
 use std::array::from_fn;
 use std::ptr::{from_ref, null_mut};

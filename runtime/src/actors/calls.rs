@@ -27,7 +27,8 @@ impl<A: Hosted> Calls<A> {
         calls
     }
 
-    /// Takes messages of this type. Other nodes and JavaScript know it by `name`, so keep that when you rename the type.
+    /// Takes messages of this type. Other nodes and JavaScript know it by `name`, so keep that when you rename the
+    /// type.
     ///
     /// # Panics
     /// When another message has this name.

@@ -1,6 +1,7 @@
 //! What other threads have of an actor on this node: its mailbox, and what its host wants of it.
 //!
-//! The mailbox is not that of `actix`, because a job that has not begun must go back to its caller when the actor moves.
+//! The mailbox is not that of `actix`, because a job that has not begun must go back to its caller when the actor
+//! moves.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

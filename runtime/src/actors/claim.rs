@@ -34,8 +34,8 @@ impl Claim {
         (&self.node, self.epoch, &self.birth) == (&other.node, other.epoch, &other.birth)
     }
 
-    /// Whether this host keeps its actor when a split heals and the `other` claim shows. Without this rule one node that
-    /// was cut off would take all actors of the fleet back to their old saves.
+    /// Whether this host keeps its actor when a split heals and the `other` claim shows. Without this rule one node
+    /// that was cut off would take all actors of the fleet back to their old saves.
     pub(super) fn outranks(&self, other: &Self) -> bool {
         other.is_doubtful && (!self.is_doubtful || self.birth == other.birth && self.epoch < other.epoch)
     }

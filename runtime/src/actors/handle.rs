@@ -58,7 +58,8 @@ impl<A: Hosted> Actors<A> {
         Self { door: self.door.within(deadline), cells: Arc::clone(&self.cells) }
     }
 
-    /// Lets this node run actors of this kind: new ones, and those of nodes that are gone. Waits until the node is ready.
+    /// Lets this node run actors of this kind: new ones, and those of nodes that are gone. Waits until the node is
+    /// ready.
     ///
     /// # Errors
     /// [`ActorError::Invalid`] when it does so already, [`ActorError::Node`].

@@ -101,8 +101,8 @@ impl<A: Hosted> Here<A> {
         self.0.cell.wake();
     }
 
-    /// Gives a player points in a [ranking](crate::Ranking::award), once for this actor on whatever host. It tries again
-    /// while nodes come and go.
+    /// Gives a player points in a [ranking](crate::Ranking::award), once for this actor on whatever host. It tries
+    /// again while nodes come and go.
     pub fn award(&self, ranking: &str, player: &str, points: i64) -> impl Future<Output = Result<i64, Error>> + use<A> {
         // The winning move is saved at once, so that the next host finds the same winner.
         self.0.saved_at.set(None);

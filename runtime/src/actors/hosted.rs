@@ -10,7 +10,8 @@ use super::{Calls, Here};
 
 /// An actor that runs on one node of the fleet at a time. Its handlers and timers are those of `actix`.
 ///
-/// `Actor::started` runs on each host. `ctx.stop()` ends the actor for good, and only then `stopping` and `stopped` run.
+/// `Actor::started` runs on each host. `ctx.stop()` ends the actor for good, and only then `stopping` and `stopped`
+/// run.
 pub trait Hosted: Actor<Context = Context<Self>> {
     /// What the next host begins from. It is stored as JSON, so a new field needs `#[serde(default)]`.
     type Saved: Serialize + DeserializeOwned;

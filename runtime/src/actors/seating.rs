@@ -104,7 +104,8 @@ impl Seating {
         true
     }
 
-    /// Frees the seats that have waited long enough. Returns their players, each with whether the actor must hear of it.
+    /// Frees the seats that have waited long enough. Returns their players, each with whether the actor must hear of
+    /// it.
     pub(super) fn review(
         &mut self,
         is_there: impl Fn(&str) -> bool,

@@ -1,7 +1,7 @@
 //! An actor's events, as its players and followers get them.
 //!
-//! They travel on a topic, so the news of the end can be lost. A reader therefore looks at the claim when nothing comes,
-//! and a player asks for the seat after each gap.
+//! They travel on a topic, so the news of the end can be lost. A reader therefore looks at the claim when nothing
+//! comes, and a player asks for the seat after each gap.
 
 use std::fmt;
 use std::pin::Pin;

@@ -60,7 +60,8 @@ impl Directory {
         Self { me, store, keys: Arc::new(keys), places }
     }
 
-    /// Waits until every node in reach has this node's rows, and so sends packets here. Over a Redis all nodes get them.
+    /// Waits until every node in reach has this node's rows, and so sends packets here. Over a Redis all nodes get
+    /// them.
     pub(super) async fn spread(&self) {
         if let Some(presence) = &self.places {
             presence.shared().spread().await;

@@ -1,5 +1,5 @@
-//! Where tasks run that are not `Send`: the node's own on its thread, and actors on threads of their own, because a slow
-//! handler would silence the node. In a simulated world all share the machine's thread, and stand still with it.
+//! Where tasks run that are not `Send`: the node's own on its thread, and actors on threads of their own, because a
+//! slow handler would silence the node. In a simulated world all share the machine's thread, and stand still with it.
 
 use std::num::NonZeroUsize;
 use std::sync::OnceLock;

@@ -122,7 +122,7 @@ fn a_link_that_breaks_takes_a_half_sent_message_along() {
 
 #[test]
 fn a_peer_of_an_older_release_gets_what_fits_its_frames_and_hears_of_the_rest() {
-    for version in 1..crate::wire::LINK_PROTOCOL_WITH_PARTS {
+    for version in 1..wire::LINK_PROTOCOL_WITH_PARTS {
         let mut world = World::new(2);
         world.cut(0, 1);
         world.link_in(version, 0, 1);

@@ -1,7 +1,7 @@
 //! Matchmaking, as a player's node does it.
 //!
-//! Each pool has one hosted actor, its `matchmaker`, so racing players meet in one place. It saves nothing: matches know
-//! their seats, and a ticket lives on its player's node, which enters it again and again. `grouping` decides which
+//! Each pool has one hosted actor, its `matchmaker`, so racing players meet in one place. It saves nothing: matches
+//! know their seats, and a ticket lives on its player's node, which enters it again and again. `grouping` decides which
 //! tickets fit together.
 
 mod grouping;
