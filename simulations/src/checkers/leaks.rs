@@ -82,7 +82,9 @@ fn unseen_keys(history: &History, last: &Sample, verdict: &mut Verdict) {
     let all = names(last);
     let is_of_all = |sample: &&Sample| sample.at + BEFORE_THE_END_MS <= last.at && names(sample) == all;
     let Some(before) = history.samples.iter().rfind(is_of_all) else { return };
-    for (node, seen) in last.running().filter(|(_, seen)| !anybody_is_down(last, seen)) {
+    // The file of an absent node may have a later deadline, so expired keys wait for it.
+    for (node, seen) in last.running().filter(|(_, seen)| !anybody_is_down(last, seen) && seen.stats.disks_absent == 0)
+    {
         let Some(former) = before.nodes[node].as_ref().filter(|former| former.origin == seen.origin) else { continue };
         let shown = former.keys.values().filter(|shown| **shown != Shown::Missing).count();
         verdict.judge(seen.stats.keys <= shown, last.at, || {

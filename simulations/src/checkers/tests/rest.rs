@@ -113,6 +113,11 @@ fn at_rest_nobody_speaks_of_the_dead_of_whom_no_row_is_left() {
 #[test]
 fn at_rest_no_key_is_stored_that_nobody_sees() {
     rejects(leaks::check, "of which readers saw", |history| last(history, 0).stats.keys += 1);
+    // A node with a file is absent.
+    let mut history = truth();
+    last(&mut history, 0).stats.keys += 1;
+    last(&mut history, 0).stats.disks_absent = 1;
+    assert!(leaks::check(&history).is_kept());
     // It expires at the very end.
     let mut history = truth();
     shown_in_the_end(&mut history, "set", |shown| *shown = Shown::Missing);
