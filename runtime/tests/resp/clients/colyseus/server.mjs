@@ -1,0 +1,37 @@
+// A Colyseus server with its own packages for Redis. Nothing here knows that the Redis is a node.
+import { Room, Server, matchMaker } from "@colyseus/core";
+import { RedisDriver } from "@colyseus/redis-driver";
+import { RedisPresence } from "@colyseus/redis-presence";
+import { WebSocketTransport } from "@colyseus/ws-transport";
+
+import { answer } from "../answer.mjs";
+
+const { redis, port, seats } = JSON.parse(process.argv[2]);
+
+class Game extends Room {
+  maxClients = seats;
+  onCreate() {
+    this.onMessage("say", (_, text) => this.broadcast("said", text));
+  }
+  describe() {
+    return { processId: matchMaker.processId, players: this.clients.length };
+  }
+}
+
+const server = new Server({
+  presence: new RedisPresence(redis),
+  driver: new RedisDriver(redis),
+  transport: new WebSocketTransport(),
+  publicAddress: `127.0.0.1:${port}`,
+  greet: false,
+});
+server.define("game", Game).filterBy(["map"]);
+await server.listen(port, "127.0.0.1");
+
+const orders = {
+  rooms: (conditions) => matchMaker.query(conditions),
+  processes: async () => (await matchMaker.stats.fetchAll()).map(({ processId }) => processId).sort(),
+  describe: (roomId) => matchMaker.remoteRoomCall(roomId, "describe", []),
+};
+
+answer(orders, { url: `http://127.0.0.1:${port}`, processId: matchMaker.processId });

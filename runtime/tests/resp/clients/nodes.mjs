@@ -1,0 +1,48 @@
+// Clusters of the program `headcount` on loopback.
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { fileURLToPath } from "node:url";
+
+import { until } from "./until.mjs";
+
+/** The logins that `start-node` sets. */
+export const PASSWORD = "default-secret";
+export const USER = { username: "web", password: "web-secret" };
+
+/** Starts so many nodes. Each has the `host` and `port` for clients, and `stop(signal)`, which gives the exit code. */
+export async function startNodes(count) {
+  const nodes = [];
+  try {
+    for (const name of "abc".slice(0, count)) nodes.push(await startNode(name, nodes));
+  } catch (error) {
+    await stopAll(nodes);
+    throw error;
+  }
+  return nodes;
+}
+
+/** Kills nodes or servers. */
+export const stopAll = (processes) => Promise.all(processes.map((process) => process.stop("SIGKILL")));
+
+async function startNode(name, peers) {
+  const seeds = peers.length > 0 ? ["--seeds", peers.map(({ address }) => address).join(), "--require-join"] : [];
+  const child = spawn(fileURLToPath(new URL("start-node", import.meta.url)), [name, ...seeds], { detached: true });
+  const exited = once(child, "exit");
+  const stop = async (signal) => {
+    child.kill(signal);
+    return (await exited)[0];
+  };
+  const printed = { stdout: "", stderr: "" };
+  for (const stream of Object.keys(printed)) child[stream].on("data", (text) => (printed[stream] += text));
+  const ready = () => /^ready \S+ (\S+) /.exec(printed.stdout);
+  const door = () => /redis:\/\/127\.0\.0\.1:(\d+)\D/.exec(printed.stderr);
+  try {
+    await until(() => child.exitCode !== null || Boolean(ready() && door()));
+    assert.equal(child.exitCode, null);
+  } catch (cause) {
+    await stop("SIGKILL");
+    throw new Error(`node ${name} did not start:\n${printed.stderr}`, { cause });
+  }
+  return { address: ready()[1], host: "127.0.0.1", port: Number(door()[1]), stop };
+}

@@ -1,0 +1,13 @@
+"""Runs the tests of this folder, and ends with the summary lines of Node's test runner, which `./test` adds up."""
+
+import faulthandler
+import sys
+import unittest
+from pathlib import Path
+
+faulthandler.dump_traceback_later(180, exit=True)  # seconds after which the tests count as hung
+tests = unittest.defaultTestLoader.discover(str(Path(__file__).parent))
+result = unittest.TextTestRunner(stream=sys.stdout, verbosity=2).run(tests)
+failed = len(result.failures) + len(result.errors)
+print(f"# pass {max(result.testsRun - failed, 0)}\n# fail {failed}")
+sys.exit(0 if result.wasSuccessful() and result.testsRun > 0 else 1)

@@ -1,0 +1,137 @@
+"""redis-py at two nodes, in both versions of the protocol."""
+
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+
+import redis
+
+from nodes import HOST, PASSWORD, USER, start_nodes
+from until import PATIENCE, until
+
+BYTES = bytes(range(256))
+
+
+class Commands:
+    """The tests, for the `protocol` of a subclass."""
+
+    @classmethod
+    def setUpClass(cls):
+        cls.a, cls.b = start_nodes(2, cls.addClassCleanup)
+
+    def connect(self, node, login=USER, **options):
+        # No retries: they would hide a connection that the node has dropped.
+        options = {"decode_responses": True, "socket_timeout": PATIENCE, "retry": None, **login, **options}
+        return self.enterContext(redis.Redis(HOST, node.port, protocol=self.protocol, **options))
+
+    def hear(self, subscriber):
+        message = subscriber.get_message(timeout=PATIENCE)
+        return message["type"], message["channel"], message["data"]
+
+    def test_it_logs_in_with_the_password_or_as_a_user_and_gives_its_name(self):
+        self.assertEqual(self.connect(self.a, {"password": PASSWORD}).acl_whoami(), "default")
+        info = self.connect(self.a, client_name="backend").client_info()
+        self.assertEqual((info["user"], info["name"], int(info["resp"])), ("web", "backend", self.protocol))
+
+    def test_a_wrong_password_is_refused(self):
+        with self.assertRaises(redis.AuthenticationError):
+            self.connect(self.a, password=PASSWORD).ping()
+
+    def test_strings_are_set_counted_and_given_a_deadline(self):
+        client = self.connect(self.a)
+        self.assertTrue(client.set("string", 41, nx=True, ex=1000))
+        self.assertIsNone(client.set("string", 0, nx=True))
+        self.assertEqual(client.incr("string"), 42)
+        self.assertEqual(client.mget("string", "missing"), ["42", None])
+        self.assertGreater(client.ttl("string"), 0)
+        with self.assertRaisesRegex(redis.ResponseError, "WRONGTYPE"):
+            client.sadd("string", "x")
+
+    def test_hashes_sets_lists_and_sorted_sets_have_the_shapes_that_it_expects(self):
+        client = self.connect(self.a)
+        self.assertEqual(client.hset("hash", mapping={"name": "ada", "level": 1}), 2)
+        self.assertEqual(client.hincrby("hash", "level", 2), 3)
+        self.assertEqual(client.hgetall("hash"), {"name": "ada", "level": "3"})
+        self.assertEqual(client.sadd("set", "ada", "bob"), 2)
+        self.assertEqual(client.smembers("set"), {"ada", "bob"})
+        self.assertEqual(client.rpush("list", "x", "y", "z"), 3)
+        self.assertEqual(client.lpop("list", 2), ["x", "y"])
+        self.assertEqual(client.lrange("list", 0, -1), ["z"])
+        self.assertEqual(client.zadd("scores", {"ada": 7, "bob": 3.0}), 2)  # a float is sent as "3.0"
+        self.assertEqual(client.zincrby("scores", 5, "bob"), 8)
+        self.assertEqual([*map(tuple, client.zrange("scores", 0, -1, withscores=True))], [("ada", 7), ("bob", 8)])
+
+    def test_values_and_messages_with_every_byte_arrive_at_the_other_node(self):
+        here, there = self.connect(self.a), self.connect(self.b, decode_responses=False)
+        subscriber = self.enterContext(there.pubsub())
+        subscriber.subscribe("bytes")
+        self.assertEqual(self.hear(subscriber), ("subscribe", b"bytes", 1))
+        here.set("bytes", BYTES)
+        here.publish("bytes", BYTES)
+        self.assertEqual(self.hear(subscriber), ("message", b"bytes", BYTES))
+        self.assertEqual(there.get("bytes"), BYTES, "a write is there before a later message")
+
+    def test_a_pipeline_without_multi_is_answered_in_order(self):
+        pipeline = self.connect(self.a).pipeline(transaction=False)
+        expected = []
+        for count in range(1, 101):
+            pipeline.incr("count").get("count")
+            expected += [count, str(count)]
+        self.assertEqual(pipeline.execute(), expected)
+
+    def test_multi_runs_writes_that_merge_and_a_counter_with_its_deadline(self):
+        client = self.connect(self.a)
+        merged = client.pipeline().set("state", "open").sadd("open", "arena").get("state").execute()
+        self.assertEqual(merged, [True, 1, "open"])
+        self.assertEqual(client.pipeline().incr("rate").expire("rate", 1000).execute(), [1, True])
+
+    def test_multi_with_two_counters_raises_an_error_and_runs_nothing(self):
+        client = self.connect(self.a)
+        with self.assertRaises(redis.exceptions.ExecAbortError):
+            client.pipeline().incr("left").incr("right").execute()
+        self.assertEqual(client.exists("left", "right"), 0)
+
+    def test_a_blocked_pop_gets_what_is_pushed_at_the_other_node_or_nothing_in_time(self):
+        worker, watcher = self.connect(self.b), self.connect(self.b)
+        self.assertIsNone(worker.brpop("jobs", 0.01))
+        with ThreadPoolExecutor() as threads:
+            popped = threads.submit(worker.blpop, ["urgent", "jobs"], 0)
+            until(lambda: watcher.info("clients")["blocked_clients"], 1)
+            self.connect(self.a).rpush("jobs", "first")
+            self.assertEqual(tuple(popped.result()), ("jobs", "first"))
+
+    def test_scan_iterators_give_each_key_and_each_member_once(self):
+        client = self.connect(self.a)
+        scores = {f"scanned:{index}": index for index in range(300)}
+        client.mset(scores)
+        client.zadd("members", scores)
+        self.assertCountEqual(client.scan_iter("scanned:*", count=20), scores)
+        self.assertCountEqual(map(tuple, client.zscan_iter("members", count=20)), scores.items())
+
+    def test_channels_patterns_and_shard_channels_are_heard_at_the_other_node_until_it_unsubscribes(self):
+        publisher, subscriber = self.connect(self.a), self.enterContext(self.connect(self.b).pubsub())
+
+        def publish():
+            return [publisher.publish("news", "1"), publisher.publish("room:7", "2"), publisher.spublish("shard", "3")]
+
+        subscriber.subscribe("news")
+        subscriber.psubscribe("room:*")
+        subscriber.ssubscribe("shard")
+        confirmed = [("subscribe", "news", 1), ("psubscribe", "room:*", 2), ("ssubscribe", "shard", 1)]
+        self.assertEqual([self.hear(subscriber) for _ in confirmed], confirmed)
+        self.assertEqual(publish(), [1, 1, 1])
+        heard = [("message", "news", "1"), ("pmessage", "room:7", "2"), ("smessage", "shard", "3")]
+        self.assertEqual([self.hear(subscriber) for _ in heard], heard)
+        subscriber.unsubscribe()
+        subscriber.punsubscribe()
+        subscriber.sunsubscribe()
+        ended = [("unsubscribe", "news", 1), ("punsubscribe", "room:*", 0), ("sunsubscribe", "shard", 0)]
+        self.assertEqual([self.hear(subscriber) for _ in ended], ended)
+        until(publish, [0, 0, 0])
+
+
+class Resp2(Commands, unittest.TestCase):
+    protocol = 2
+
+
+class Resp3(Commands, unittest.TestCase):
+    protocol = 3
