@@ -52,6 +52,16 @@ impl WallClock for SystemClock {
     }
 
     #[cfg(not(target_os = "linux"))]
+    fn now(&self) -> WallMs {
+        ExactClock.now()
+    }
+}
+
+/// The operating system's wall clock to the millisecond, for a node whose clients give deadlines in milliseconds.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct ExactClock;
+
+impl WallClock for ExactClock {
     #[allow(clippy::disallowed_methods)] // the one place that reads the wall clock
     fn now(&self) -> WallMs {
         use std::time::{SystemTime, UNIX_EPOCH};

@@ -18,7 +18,7 @@ use crate::raw::Raw;
 
 /// Owned, immutable bytes.
 #[derive(Clone)]
-pub(crate) struct Blob(Held);
+pub struct Blob(Held);
 
 #[derive(Clone)]
 enum Held {

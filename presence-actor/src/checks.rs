@@ -114,10 +114,17 @@ fn at_most(what: &'static str, bytes: usize, limit: usize, name: &'static str) -
 /// # Errors
 /// [`Error::InvalidExpiry`] when it is in the past or beyond what a clock can hold.
 pub fn deadline(command: &'static str, seconds: i64, now: WallMs) -> Result<WallMs> {
-    let span = u64::try_from(seconds).ok().and_then(|seconds| seconds.checked_mul(1000));
-    let at = span.and_then(|span| now.0.checked_add(span));
+    let span_ms = u64::try_from(seconds).map_or(u64::MAX, |seconds| seconds.saturating_mul(1000));
+    moment(command, now.0.saturating_add(span_ms))
+}
+
+/// A moment, in milliseconds since 1970.
+///
+/// # Errors
+/// [`Error::InvalidExpiry`] when it is beyond what a clock can hold.
+pub fn moment(command: &'static str, at_ms: u64) -> Result<WallMs> {
     // 48 bits of milliseconds is what a stamp can hold: some 8,900 years.
-    at.filter(|at| *at < 1 << 48).map(WallMs).ok_or(Error::InvalidExpiry { command })
+    if at_ms < 1 << 48 { Ok(WallMs(at_ms)) } else { Err(Error::InvalidExpiry { command }) }
 }
 
 /// A moment `seconds` from now. `None` when it is not in the future: the command then deletes the key.

@@ -14,7 +14,7 @@ pub enum End {
 
 /// Names an element, and says where it stands. Lists are in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub(crate) struct ElementKey {
+pub struct ElementKey {
     pub(crate) position: i64,
     pub(crate) stamp: Hlc,
     pub(crate) origin: Origin,

@@ -4,12 +4,9 @@ use crate::error::{Error, Result};
 
 /// A 64-bit integer in the one format that Redis takes: no sign `+`, no leading zeros, no blanks.
 pub fn integer(bytes: &[u8]) -> Result<i64> {
-    let text = std::str::from_utf8(bytes).map_err(|_| Error::NotAnInteger)?;
-    let number: i64 = text.parse().map_err(|_| Error::NotAnInteger)?;
-    if text.starts_with('+') || number.to_string() != text {
-        return Err(Error::NotAnInteger);
-    }
-    Ok(number)
+    let is_plain = matches!(bytes, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
+    let text = std::str::from_utf8(bytes).ok().filter(|_| is_plain);
+    text.and_then(|text| text.parse().ok()).ok_or(Error::NotAnInteger)
 }
 
 #[cfg(test)]
@@ -19,7 +16,7 @@ mod tests {
     #[test]
     fn integers_have_one_format() {
         assert_eq!(integer(b"-42"), Ok(-42));
-        for bad in [&b"+1"[..], b"01", b" 1", b"", b"1.0", b"9223372036854775808", b"\xff"] {
+        for bad in [&b"+1"[..], b"01", b"-0", b"-", b" 1", b"", b"1.0", b"9223372036854775808", b"\xff"] {
             assert_eq!(integer(bad), Err(Error::NotAnInteger), "{bad:?}");
         }
     }

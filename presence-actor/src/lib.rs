@@ -64,6 +64,18 @@ pub mod values;
 pub mod watch;
 mod wire;
 
+/// What a door needs that carries commands out on the [`State`](core::State) itself, many under one hold of the lock.
+#[doc(hidden)]
+pub mod door {
+    pub use crate::answers::{Answer, Edit, HomedCommand, Lifetime, Only, Replaces};
+    pub use crate::blob::Blob;
+    pub use crate::core::replica::table::{Named, Table};
+    pub use crate::element::{ElementKey, End};
+    pub use crate::pubsub::glob::matches;
+    pub use crate::pubsub::listener::{Listener, Passing, SHARD_PREFIX};
+    pub use crate::pubsub::topics::SubscriptionId;
+}
+
 pub use crate::core::homed::quorum::ForgetError;
 pub use crate::core::notices::Memory;
 pub use crate::core::peer::readiness::ReadyBy;

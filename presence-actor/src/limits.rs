@@ -82,6 +82,9 @@ pub const MAX_SPENT_COUNTS: usize = 100_000;
 /// Bytes of field names in observed contributions after which a removal is split, for the same reason.
 pub const MAX_SEEN_BYTES: usize = 1024 * 1024;
 
+/// Bytes of members or fields in one operation, where a command writes more than its caller has named.
+pub const MAX_RUN_BYTES: usize = 1024 * 1024;
+
 /// Gossip rounds without a chunk after which a snapshot is not waited for any longer, and for which a stream may wait
 /// for something that nobody seems to have before its author is asked for a snapshot.
 pub const PATIENCE_ROUNDS: u64 = 25;

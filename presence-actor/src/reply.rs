@@ -21,14 +21,21 @@ pub enum Type {
     List,
 }
 
-impl fmt::Display for Type {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
+impl Type {
+    /// As Redis's `TYPE` says it.
+    pub fn name(self) -> &'static str {
+        match self {
             Self::String => "string",
             Self::Set => "set",
             Self::Hash => "hash",
             Self::List => "list",
-        })
+        }
+    }
+}
+
+impl fmt::Display for Type {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
     }
 }
 

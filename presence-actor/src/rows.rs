@@ -14,6 +14,7 @@
 //! A command looks up what it is about to change and then changes it. So the place where a row to change was last found
 //! is looked at first. It is a hint: whether the row stands there its name decides.
 
+use rand::{Rng, RngExt as _};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::blob::Blob;
@@ -181,10 +182,6 @@ impl<V> Rows<V> {
         self.segments().flat_map(|segment| &segment.rows).map(|(name, value)| (name, value))
     }
 
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &Blob> {
-        self.iter().map(|(name, _)| name)
-    }
-
     pub(crate) fn values(&self) -> impl Iterator<Item = &V> {
         self.iter().map(|(_, value)| value)
     }
@@ -201,6 +198,27 @@ impl<V> Rows<V> {
             rows.sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| a.1.cmp(b.1)));
             rows.into_iter().map(|(_, name, value)| (name, value))
         })
+    }
+
+    /// The segment with the hashes that begin with these 32 bits, and the bits with which the next begins: zero after
+    /// the last.
+    pub(crate) fn stretch(&self, from: u32) -> (&[(Blob, V)], u32) {
+        let segment = match &self.table {
+            Table::Single(segment) => segment,
+            Table::Split(directory) => directory.segment(u64::from(from) << u32::BITS),
+        };
+        (&segment.rows, (u64::from(segment.shared) + (1 << (u32::BITS - segment.bits))) as u32)
+    }
+
+    /// Looks at a random place, where a row may stand. Each row is as likely as the others.
+    pub(crate) fn guess(&self, rng: &mut impl Rng) -> Option<(&Blob, &V)> {
+        let (segment, places) = match &self.table {
+            Table::Single(segment) => (segment, segment.rows.len().max(1)),
+            Table::Split(directory) => {
+                (&*directory.segments[rng.random_range(0..directory.segments.len())], SEGMENT_ROWS)
+            }
+        };
+        segment.rows.get(rng.random_range(0..places.max(segment.rows.len()))).map(|(name, value)| (name, value))
     }
 
     fn hash(&self, name: &[u8]) -> u64 {

@@ -42,6 +42,12 @@ pub struct Stats {
     pub actors: usize,
     /// Counter: bytes that hosted actors have saved here.
     pub actor_saved_bytes: u64,
+    /// Gauge: connections of the Redis protocol.
+    pub resp_connections: usize,
+    /// Counter: commands that came by the Redis protocol.
+    pub resp_commands: u64,
+    /// Counter: connections of the Redis protocol that were refused, or closed for a fault of their client.
+    pub resp_dropped: u64,
     /// Counter: operations written here.
     pub local_ops: u64,
     /// Counter: operations of peers applied here.

@@ -26,6 +26,9 @@ pub(crate) const LINK_PROTOCOL_WITH_PARTS: u16 = 3;
 /// The version of the link protocol from which on confirmations wait, unless the writer does.
 pub(crate) const LINK_PROTOCOL_WITH_AWAITS: u16 = 4;
 
+/// The version of the link protocol from which on homes carry [`Edit`](crate::answers::Edit)s out.
+pub(crate) const LINK_PROTOCOL_WITH_EDITS: u16 = 5;
+
 /// A version vector on the wire.
 pub(crate) type WireVector = Vec<(Origin, u64)>;
 

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::Edit;
 use crate::blob::Blob;
 use crate::element::End;
 use crate::error::{Error, TryAgain};
@@ -10,7 +11,8 @@ use crate::reply::Type;
 
 /// A command for a key's home.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum HomedCommand {
+#[doc(hidden)]
+pub enum HomedCommand {
     /// `wait` is the number of the blocking pop for which it is, if it is for one.
     Pop {
         end: End,
@@ -39,6 +41,11 @@ pub(crate) enum HomedCommand {
         by: i64,
         seconds: Option<i64>,
     },
+    /// It goes only to nodes that speak version 5 of the link protocol.
+    Edit {
+        key: Blob,
+        edit: Edit,
+    },
 }
 
 impl HomedCommand {
@@ -48,7 +55,8 @@ impl HomedCommand {
             | Self::SetNx { key, .. }
             | Self::Getset { key, .. }
             | Self::CompareAndSet { key, .. }
-            | Self::Count { key, .. } => key,
+            | Self::Count { key, .. }
+            | Self::Edit { key, .. } => key,
         }
     }
 
@@ -61,6 +69,7 @@ impl HomedCommand {
                 Self::SetNx { value, .. } | Self::Getset { value, .. } => value.len(),
                 Self::CompareAndSet { expected, new, .. } => optional(expected) + optional(new),
                 Self::Count { field, .. } => optional(field),
+                Self::Edit { edit, .. } => edit.bytes(),
             }
     }
 
@@ -68,14 +77,19 @@ impl HomedCommand {
     pub(crate) fn adds_rows(&self) -> bool {
         match self {
             Self::Pop { .. } => false,
-            Self::SetNx { .. } | Self::Getset { .. } | Self::CompareAndSet { .. } | Self::Count { .. } => true,
+            Self::SetNx { .. }
+            | Self::Getset { .. }
+            | Self::CompareAndSet { .. }
+            | Self::Count { .. }
+            | Self::Edit { .. } => true,
         }
     }
 }
 
 /// What a command answers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Answer {
+#[doc(hidden)]
+pub enum Answer {
     Nil,
     Value(Blob),
     Flag(bool),
@@ -83,7 +97,12 @@ pub(crate) enum Answer {
 }
 
 impl Answer {
-    pub(crate) fn value(&self) -> Option<&Blob> {
+    pub(crate) fn of(value: Option<&[u8]>) -> Self {
+        value.map_or(Self::Nil, |value| Self::Value(value.into()))
+    }
+
+    /// The value, if it is one.
+    pub fn value(&self) -> Option<&Blob> {
         if let Self::Value(value) = self { Some(value) } else { None }
     }
 

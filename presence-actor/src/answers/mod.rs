@@ -4,8 +4,11 @@
 
 mod answered;
 mod command;
+mod edit;
 mod taken;
 
 pub(crate) use self::answered::{AnswerKey, Answered, AnsweredCalls, Dot, Record, Taken};
-pub(crate) use self::command::{Answer, HomedCommand, Refusal};
+pub(crate) use self::command::Refusal;
+pub use self::command::{Answer, HomedCommand};
+pub use self::edit::{Edit, Lifetime, Only, Replaces};
 pub(crate) use self::taken::{Fate, Take, TakenElements};

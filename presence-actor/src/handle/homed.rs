@@ -17,7 +17,8 @@ use crate::error::{Error, Result, TryAgain};
 
 impl ClusterPresence {
     /// Lets a key's home carry a command out.
-    pub(super) async fn at_home(&self, command: HomedCommand) -> Result<Answer> {
+    #[doc(hidden)] // for the Redis protocol
+    pub async fn at_home(&self, command: HomedCommand) -> Result<Answer> {
         if command.adds_rows() && !self.scope.owner.is_shared() {
             return Err(Error::HomedOwned);
         }

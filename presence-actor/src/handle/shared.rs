@@ -85,8 +85,15 @@ impl Shared {
         self.write_and(write, |state| drop(state))
     }
 
+    /// As [`write`](Self::write). The calling thread also sends what that has brought for one peer alone.
+    pub fn write_and_send<R>(&self, write: impl FnOnce(&mut State, WallMs) -> R) -> R {
+        let (result, to) = self.write(|state, now| (write(state, now), state.take_addressee()));
+        to.inspect(|to| self.send(*to));
+        result
+    }
+
     /// Writes a part of something longer. Others that wait for the lock get it before the next part.
-    pub(crate) fn write_in_turn<R>(&self, write: impl FnOnce(&mut State, WallMs) -> R) -> R {
+    pub fn write_in_turn<R>(&self, write: impl FnOnce(&mut State, WallMs) -> R) -> R {
         self.write_and(write, |state| RwLockWriteGuard::unlock_fair(state))
     }
 

@@ -7,7 +7,7 @@
 //! As in Redis an empty text matches the empty pattern only, `*` does not.
 
 /// Whether `text` matches `pattern`, byte by byte.
-pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
+pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     if text.is_empty() {
         return pattern.is_empty();
     }

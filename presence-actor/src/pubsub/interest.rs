@@ -58,13 +58,18 @@ impl Interest {
         wanting
     }
 
+    /// How many subscribers all peers have to exactly this topic.
+    pub(crate) fn subscribers(&self, topic: &[u8]) -> usize {
+        self.peers.get(Kind::Topic, topic).into_iter().flatten().map(|(_, count)| *count as usize).sum()
+    }
+
+    /// Topics and patterns that a peer is subscribed to.
+    pub(crate) fn names(&self) -> impl Iterator<Item = (Kind, &Blob)> {
+        self.peers.iter().map(|(kind, name, _)| (kind, name))
+    }
+
     /// Whether nobody wants anything.
     pub(crate) fn is_empty(&self) -> bool {
         self.peers.is_empty()
-    }
-
-    /// Topics that a peer is subscribed to, by name.
-    pub(crate) fn topics(&self) -> impl Iterator<Item = &Blob> {
-        self.peers.topics()
     }
 }

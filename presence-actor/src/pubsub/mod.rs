@@ -8,6 +8,7 @@
 pub mod direct;
 pub(crate) mod glob;
 pub(crate) mod interest;
+pub(crate) mod listener;
 mod mailbox;
 pub(crate) mod message;
 mod names;

@@ -1,6 +1,7 @@
 //! Things by topic and by pattern, as subscribers here and the interest of peers are kept.
 
 use super::interest::Kind;
+use super::listener::SHARD_PREFIX;
 use super::patterns::Patterns;
 use crate::blob::Blob;
 use crate::rows::Rows;
@@ -63,13 +64,8 @@ impl<V> Names<V> {
         topics.chain(self.patterns.iter().map(|(name, value)| (Kind::Pattern, name, value)))
     }
 
-    /// All topics.
-    pub(crate) fn topics(&self) -> impl Iterator<Item = &Blob> {
-        self.topics.keys()
-    }
-
     /// What belongs to the patterns that match a topic.
     pub(crate) fn matching<'a>(&'a self, topic: &'a [u8]) -> impl Iterator<Item = &'a V> {
-        self.patterns.matching(topic)
+        self.patterns.matching(topic).filter(|_| !topic.starts_with(SHARD_PREFIX))
     }
 }

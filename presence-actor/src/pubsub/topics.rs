@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::interest::Kind;
+use super::listener::{Listener, Passing};
 use super::names::Names;
 use super::{Event, Mailbox};
 use crate::blob::Blob;
@@ -13,7 +14,7 @@ use crate::dot::Owner;
 
 /// Identifies a subscription on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct SubscriptionId(u64);
+pub struct SubscriptionId(u64);
 
 /// Identifies a handle and its clones, which end their subscriptions together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -33,11 +34,16 @@ struct Audience {
     /// The name as messages carry it, copied once for all of them.
     name: Bytes,
     subscribers: Vec<Subscriber>,
+    listeners: BTreeMap<SubscriptionId, Arc<dyn Listener>>,
 }
 
 impl Audience {
     fn of(name: &[u8]) -> Self {
-        Self { name: Bytes::copy_from_slice(name), subscribers: Vec::new() }
+        Self { name: Bytes::copy_from_slice(name), subscribers: Vec::new(), listeners: BTreeMap::new() }
+    }
+
+    fn len(&self) -> u32 {
+        (self.subscribers.len() + self.listeners.len()) as u32
     }
 }
 
@@ -57,6 +63,8 @@ pub(crate) struct Topics {
     audiences: Names<Audience>,
     by_session: BTreeMap<(Owner, SubscriptionId), (Kind, Blob)>,
     count: usize,
+    /// How many of them are those of listeners.
+    listening: usize,
     last_id: u64,
     last_family: u64,
 }
@@ -64,7 +72,15 @@ pub(crate) struct Topics {
 impl Topics {
     /// None, of names that are hashed with `seed`.
     pub(crate) fn new(seed: u64) -> Self {
-        Self { seed, audiences: Names::new(seed), by_session: BTreeMap::new(), count: 0, last_id: 0, last_family: 0 }
+        Self {
+            seed,
+            audiences: Names::new(seed),
+            by_session: BTreeMap::new(),
+            count: 0,
+            listening: 0,
+            last_id: 0,
+            last_family: 0,
+        }
     }
 
     /// The number of a new handle.
@@ -80,27 +96,30 @@ impl Topics {
 
     /// Subscribers to a name.
     pub(crate) fn subscribers(&self, kind: Kind, name: &[u8]) -> u32 {
-        self.audiences.get(kind, name).map_or(0, |audience| audience.subscribers.len() as u32)
+        self.audiences.get(kind, name).map_or(0, Audience::len)
     }
 
     /// All names with subscribers, with their number.
     pub(crate) fn names(&self) -> impl Iterator<Item = (Kind, &Blob, u32)> {
-        self.audiences.iter().map(|(kind, name, audience)| (kind, name, audience.subscribers.len() as u32))
-    }
-
-    /// Topics with subscribers, by name.
-    pub(crate) fn topics(&self) -> impl Iterator<Item = &Blob> {
-        self.audiences.topics()
+        self.audiences.iter().map(|(kind, name, audience)| (kind, name, audience.len()))
     }
 
     /// Tells the subscribers of a topic that so many of its messages are missing; without a topic, all that some may
     /// be.
     pub(crate) fn tell_missed(&self, topic: Option<&[u8]>, count: u64) {
         let Some(topic) = topic else { return self.tell_gap() };
-        let exact = self.audiences.get(Kind::Topic, topic).into_iter();
-        for subscriber in exact.chain(self.audiences.matching(topic)).flat_map(|audience| &audience.subscribers) {
-            subscriber.mailbox.push(Event::Gap { missed: Some(count) });
+        for (_, audience) in self.audiences_of(topic) {
+            for subscriber in &audience.subscribers {
+                subscriber.mailbox.push(Event::Gap { missed: Some(count) });
+            }
+            audience.listeners.values().for_each(|listener| listener.miss());
         }
+    }
+
+    /// The audiences that a message is for, each with its pattern if it has one.
+    fn audiences_of<'a>(&'a self, topic: &'a [u8]) -> impl Iterator<Item = (Option<&'a [u8]>, &'a Audience)> {
+        let exact = self.audiences.get(Kind::Topic, topic).map(|audience| (None, audience));
+        exact.into_iter().chain(self.audiences.matching(topic).map(|audience| (Some(&*audience.name), audience)))
     }
 
     /// Tells every subscriber that messages may be missing, nobody knows how many.
@@ -133,9 +152,22 @@ impl Topics {
         id
     }
 
+    pub(crate) fn add_listener(&mut self, kind: Kind, name: &[u8], listener: Arc<dyn Listener>) -> SubscriptionId {
+        self.last_id += 1;
+        self.count += 1;
+        self.listening += 1;
+        let id = SubscriptionId(self.last_id);
+        self.audiences.get_or_insert_with(kind, name, || Audience::of(name)).listeners.insert(id, listener);
+        id
+    }
+
     /// Ends one subscription. Returns whether there was one.
     pub(crate) fn remove(&mut self, kind: Kind, name: &[u8], id: SubscriptionId) -> bool {
-        self.remove_where(kind, name, |subscriber| subscriber.id == id) > 0
+        let listened = self.audiences.get_mut(kind, name).and_then(|audience| audience.listeners.remove(&id));
+        let listened = usize::from(listened.is_some());
+        self.count -= listened;
+        self.listening -= listened;
+        listened + self.remove_where(kind, name, |subscriber| subscriber.id == id) > 0
     }
 
     /// Ends the subscriptions to a topic that a family made. Returns how many there were.
@@ -154,7 +186,7 @@ impl Topics {
     }
 
     fn remove_where(&mut self, kind: Kind, name: &[u8], doomed: impl Fn(&Subscriber) -> bool) -> usize {
-        let Some(Audience { subscribers: list, .. }) = self.audiences.get_mut(kind, name) else { return 0 };
+        let Some(Audience { subscribers: list, listeners, .. }) = self.audiences.get_mut(kind, name) else { return 0 };
         let mut ended = Vec::new();
         list.retain(|subscriber| {
             let keep = !doomed(subscriber);
@@ -164,7 +196,7 @@ impl Topics {
             }
             keep
         });
-        if list.is_empty() {
+        if list.is_empty() && listeners.is_empty() {
             self.audiences.remove(kind, name);
         }
         self.count -= ended.len();
@@ -200,6 +232,9 @@ impl Topics {
             .flat_map(|(pattern, audience)| audience.subscribers.iter().map(move |one| (pattern, &one.mailbox)))
             .peekable();
         let mut delivered = Delivered::default();
+        if self.listening > 0 {
+            delivered.subscribers = self.pass(topic, payload);
+        }
         if recipients.peek().is_none() {
             return delivered;
         }
@@ -211,5 +246,15 @@ impl Topics {
             delivered.dropped += mailbox.push(Event::Message { topic, pattern: pattern.cloned(), payload });
         }
         delivered
+    }
+
+    /// Shows a message to every listener it is for. Returns how many they are.
+    fn pass(&self, topic: &[u8], payload: &[u8]) -> usize {
+        let pass = |(pattern, audience): (_, &Audience)| {
+            let mut message = Passing { topic, pattern, payload, encoded: Default::default() };
+            audience.listeners.values().for_each(|listener| listener.hear(&mut message));
+            audience.listeners.len()
+        };
+        self.audiences_of(topic).map(pass).sum()
     }
 }

@@ -89,6 +89,11 @@ impl Deadlines {
         Some(key)
     }
 
+    /// How many deadlines are on the queue.
+    pub(crate) fn len(&self) -> usize {
+        self.by_time.len()
+    }
+
     /// The first deadline.
     pub(crate) fn next(&self) -> Option<WallMs> {
         self.by_time.first().map(|(at, _)| *at)

@@ -39,9 +39,15 @@ pub(crate) type Places = BTreeMap<(Blob, OwnedSlot), u32>;
 pub(crate) struct Ledger {
     rows: usize,
     bytes: usize,
+    reserved_keys: usize,
     /// By the origin's index.
     rows_of: Vec<usize>,
     owned: BTreeMap<(OriginIx, Owner), Places>,
+}
+
+/// Whether a key is one of headcount's own: of rooms, actors, leases and the like.
+pub(crate) fn is_reserved(key: &[u8]) -> bool {
+    key.starts_with(b"headcount:")
 }
 
 impl Ledger {
@@ -56,10 +62,16 @@ impl Ledger {
 
     pub(crate) fn key_added(&mut self, key: &[u8]) {
         self.bytes += cost::of_key(key);
+        self.reserved_keys += usize::from(is_reserved(key));
     }
 
     pub(crate) fn key_removed(&mut self, key: &[u8]) {
         self.bytes -= cost::of_key(key);
+        self.reserved_keys -= usize::from(is_reserved(key));
+    }
+
+    pub(crate) fn reserved_keys(&self) -> usize {
+        self.reserved_keys
     }
 
     /// How many rows an origin has written.

@@ -155,6 +155,6 @@ impl Members {
     }
 }
 
-fn visible(tags: &Tags, authors: &Authors) -> bool {
+pub(crate) fn visible(tags: &Tags, authors: &Authors) -> bool {
     tags.iter().any(|tag| authors.sees(tag))
 }

@@ -160,8 +160,22 @@ impl Calls {
 impl State {
     /// Begins a call.
     pub(crate) fn call(&mut self, command: HomedCommand, now: WallMs) -> Result<Started> {
+        if let Some(carried) = self.carry_out_at_once(&command, now)? {
+            return Ok(Started::Carried(carried));
+        }
+        let (sender, outcome) = oneshot::channel();
+        let number = self.begin_call(command, Hears::Caller(sender));
+        Ok(Started::Later { number, outcome })
+    }
+
+    /// Carries a command out if this node is its home and need not wait. After `None` nothing has happened.
+    pub fn answer_at_once(&mut self, command: &HomedCommand, now: WallMs) -> Result<Option<Answer>> {
+        Ok(self.carry_out_at_once(command, now)?.map(|carried| carried.answer))
+    }
+
+    fn carry_out_at_once(&mut self, command: &HomedCommand, now: WallMs) -> Result<Option<Carried>> {
         self.check_staying()?;
-        self.check_homed(&command, now)?;
+        self.check_homed(command, now)?;
         self.check_majority()?;
         let (open, limit) = (self.homed.calls.open.len(), self.limits.max_homed_calls);
         if open >= limit {
@@ -179,11 +193,9 @@ impl State {
         }
         let at_once = !self.needs_confirmation() && self.homed.parked.is_empty();
         if at_once && home == self.origin() && self.may_serve(now) {
-            return self.carry_out(&command, None, now).map(Started::Carried);
+            return self.carry_out(command, None, now).map(Some);
         }
-        let (sender, outcome) = oneshot::channel();
-        let number = self.begin_call(command, Hears::Caller(sender));
-        Ok(Started::Later { number, outcome })
+        Ok(None)
     }
 
     /// Whether a call of this node waits for being carried out.
@@ -229,6 +241,10 @@ impl State {
         if let Some(former) = former {
             self.send_homed(former, Frame::Withdraw { number });
         }
+        let is_older = |peer: &Peer| peer.is_greeted() && !peer.link.takes_edits;
+        if matches!(command, HomedCommand::Edit { .. }) && self.peers.get(&home).is_some_and(is_older) {
+            return self.refuse_for_older(number, home);
+        }
         // Alone too: by the time it is carried out there may be others.
         let confirm = self.requires_majority();
         let sent = self.send_homed(home, Frame::Ask { number, command, after, confirm });
@@ -239,6 +255,15 @@ impl State {
             let may_pop = call.sent.filter(|home| call.takes() && *home != me && !call.has_answer_of(*home));
             self.homed.calls.awaited.extend(may_pop.map(|home| (number, home)));
         }
+    }
+
+    /// Ends a call that its home would not understand.
+    fn refuse_for_older(&mut self, number: u64, home: Origin) {
+        if self.homed.calls.open.get(&number).is_some_and(|call| !call.asked.is_empty()) {
+            return self.end_lapsed(number);
+        }
+        let reason = "it runs an older release, which lacks this command; upgrade all nodes first".to_owned();
+        self.end_call(number, Err(Error::RefusedByHome { home: self.name_of(home), reason }), Back::Nowhere);
     }
 
     /// The home that has carried a call out and will still say whether that counts. No later home can say that.

@@ -14,6 +14,7 @@
 
 mod agreement;
 mod calls;
+mod discarding;
 mod home;
 mod leaving;
 mod parking;

@@ -30,7 +30,7 @@ use crate::core::State;
 use crate::core::homed::quorum::Elector;
 use crate::outbox::{Outbox, Posted};
 use crate::pubsub::interest::Kind;
-use crate::wire::{Frame, Known, LINK_PROTOCOL_WITH_PARTS, WireVector};
+use crate::wire::{Frame, Known, LINK_PROTOCOL_WITH_EDITS, LINK_PROTOCOL_WITH_PARTS, WireVector};
 
 /// Gossip rounds for which a first link with a peer is waited for: three seconds by default.
 pub(crate) const FIRST_LINK_ROUNDS: u64 = 15;
@@ -97,6 +97,8 @@ pub(crate) struct PeerLink {
     /// The number of the last pull that was sent to it.
     pub(crate) pulled: Option<u64>,
     pub(crate) confirming: Confirming,
+    /// Whether the peer understands [`Edit`](crate::answers::Edit)s.
+    pub(crate) takes_edits: bool,
     /// The version of this node's interest that the peer has confirmed.
     pub(crate) interest_noted: u64,
     /// Whether an operator was told that messages are too long for the peer.
@@ -216,6 +218,7 @@ impl State {
             peer.outbox.send(&vote);
         }
         peer.outbox.tell_all_interest(names, self.interest_version);
+        peer.link.takes_edits = version >= LINK_PROTOCOL_WITH_EDITS;
         if version >= LINK_PROTOCOL_WITH_PARTS {
             peer.outbox.send_in_parts(self.portions.part_bytes);
         }

@@ -6,12 +6,9 @@ use headcount_cluster::WallMs;
 
 use super::{ForCall, Replica};
 use crate::answers::{Answer, HomedCommand};
-use crate::blob::Blob;
 use crate::checks::{expiry, life};
 use crate::dot::Owner;
 use crate::error::Result;
-use crate::op::Action;
-use crate::raw::Raw;
 
 impl Replica {
     /// Checks a command before it travels, so that the caller's node tells of a mistake and not the home.
@@ -22,6 +19,7 @@ impl Replica {
             HomedCommand::SetNx { value, seconds, .. } => (Some(value), *seconds),
             HomedCommand::Getset { value, .. } => (Some(value), None),
             HomedCommand::CompareAndSet { new, seconds, .. } => (new.as_ref(), *seconds),
+            HomedCommand::Edit { edit, .. } => return edit.values().try_for_each(|it| self.limits.check_value(it)),
             HomedCommand::Count { field, seconds, .. } => {
                 seconds.map(|seconds| expiry("hincrbyex", seconds, now)).transpose()?;
                 return field.as_deref().map_or(Ok(()), |field| self.limits.check_counted_field(field));
@@ -40,6 +38,7 @@ impl Replica {
             HomedCommand::CompareAndSet { key, expected, new, seconds } => {
                 self.compare_and_set(key, expected.as_deref(), new.as_deref(), *seconds, call, now)
             }
+            HomedCommand::Edit { key, edit } => self.edit(key, edit, call, now),
             HomedCommand::Count { key, field, by, seconds } => {
                 // The deadline is checked before anything is written: both happen or neither.
                 seconds.map(|seconds| expiry("hincrbyex", seconds, now)).transpose()?;
@@ -71,7 +70,7 @@ impl Replica {
     /// `GETSET key value`.
     fn getset(&mut self, key: &[u8], value: &[u8], call: Option<ForCall>, now: WallMs) -> Result<Answer> {
         self.check_set("getset", key, value, None, now)?;
-        let answer = self.get(key, now)?.map_or(Answer::Nil, |old| Answer::Value(Blob::from(&old[..])));
+        let answer = Answer::of(self.value(key, now)?.as_deref());
         self.write_value(Owner::SHARED, key, value, None, call.zip(Some(&answer)), now);
         Ok(answer)
     }
@@ -96,11 +95,7 @@ impl Replica {
         let answer = Answer::Flag(true);
         match new {
             Some(new) => self.write_value(Owner::SHARED, key, new, deadline, call.zip(Some(&answer)), now),
-            None if expected.is_some() => {
-                let observed = self.observe_key(key, now);
-                let seen = observed.seen(&self.origins);
-                self.commit_answering(now, Action::Del { key: Raw(key), seen }, call.zip(Some(&answer)));
-            }
+            None if expected.is_some() => self.remove_answering(key, call.zip(Some(&answer)), now),
             None => {}
         }
         Ok(answer)

@@ -7,6 +7,7 @@ use headcount_cluster::WallMs;
 
 use super::Replica;
 use super::observe::Observed;
+use super::write::in_operations;
 use crate::dot::Owner;
 use crate::error::Result;
 use crate::op::Action;
@@ -93,11 +94,16 @@ impl Replica {
     /// `HDEL key field..`
     pub fn hdel(&mut self, key: &[u8], fields: &[&[u8]], now: WallMs) -> Result<usize> {
         self.limits.check_values("hdel", fields)?;
+        self.drop_fields(key, fields, now)
+    }
+
+    /// As [`hdel`](Self::hdel), of any number of fields.
+    pub fn drop_fields(&mut self, key: &[u8], fields: &[&[u8]], now: WallMs) -> Result<usize> {
         let hash = self.fields(key, now)?;
         let there: BTreeSet<&[u8]> = fields.iter().copied().filter(|field| self.field(hash, field).is_some()).collect();
         if !there.is_empty() {
             let names: Vec<&[u8]> = there.iter().copied().collect();
-            self.remove_fields(key, &names, now);
+            in_operations(&names).for_each(|names| self.remove_fields(key, names, now));
             self.settle_empty(key, now);
         }
         Ok(there.len())

@@ -10,7 +10,7 @@ use crate::checks::expiry;
 use crate::error::Result;
 use crate::op::Action;
 use crate::raw::Raw;
-use crate::reply::Ttl;
+use crate::reply::{Ttl, Type};
 
 impl Replica {
     /// `EXISTS key..`
@@ -37,7 +37,15 @@ impl Replica {
     /// `EXPIRE key seconds`.
     pub fn expire(&mut self, key: &[u8], seconds: i64, now: WallMs) -> Result<bool> {
         self.check_open()?;
-        let Some(at) = expiry("expire", seconds, now)? else { return Ok(self.del(&[key], now)? > 0) };
+        self.expire_at(key, expiry("expire", seconds, now)?.unwrap_or(now), now)
+    }
+
+    /// `PEXPIREAT key ms`. A moment that is not in the future deletes the key.
+    pub fn expire_at(&mut self, key: &[u8], at: WallMs, now: WallMs) -> Result<bool> {
+        self.check_open()?;
+        if at <= now {
+            return Ok(self.del(&[key], now)? > 0);
+        }
         let is_there = self.live(key, now).is_some();
         if is_there {
             self.write_expiry(key, Some(at), now);
@@ -48,7 +56,7 @@ impl Replica {
     /// `PERSIST key`.
     pub fn persist(&mut self, key: &[u8], now: WallMs) -> Result<bool> {
         self.check_open()?;
-        let expires = self.live(key, now).is_some_and(|(entry, _)| entry.deadline(&self.origins).is_some());
+        let expires = self.expires_at(key, now).flatten().is_some();
         if expires {
             self.write_expiry(key, None, now);
         }
@@ -58,10 +66,19 @@ impl Replica {
     /// `TTL key`.
     pub fn ttl(&self, key: &[u8], now: WallMs) -> Result<Ttl> {
         self.check_open()?;
-        let Some((entry, _)) = self.live(key, now) else { return Ok(Ttl::Missing) };
-        Ok(entry
-            .deadline(&self.origins)
-            .map_or(Ttl::Never, |deadline| Ttl::Remaining(Duration::from_millis(deadline.at.since_ms(now)))))
+        let Some(deadline) = self.expires_at(key, now) else { return Ok(Ttl::Missing) };
+        Ok(deadline.map_or(Ttl::Never, |at| Ttl::Remaining(Duration::from_millis(at.since_ms(now)))))
+    }
+
+    /// The deadline of a key, which may have none; `None` when there is no such key.
+    #[allow(clippy::option_option)]
+    pub fn expires_at(&self, key: &[u8], now: WallMs) -> Option<Option<WallMs>> {
+        self.live(key, now).map(|(entry, _)| entry.deadline(&self.origins).map(|deadline| deadline.at))
+    }
+
+    /// `TYPE key`.
+    pub fn type_of(&self, key: &[u8], now: WallMs) -> Option<Type> {
+        self.live(key, now).map(|(_, shape)| shape)
     }
 
     pub(super) fn write_expiry(&mut self, key: &[u8], deadline: Option<WallMs>, now: WallMs) {

@@ -10,7 +10,7 @@ use super::observe::Observed;
 use super::{ForCall, Replica};
 use crate::answers::Answer;
 use crate::dot::Owner;
-use crate::element::End;
+use crate::element::{ElementKey, End};
 use crate::error::Result;
 use crate::op::Action;
 use crate::raw::{Raw, Several};
@@ -45,12 +45,30 @@ impl Replica {
             return Ok(Answer::Nil);
         };
         let (name, answer) = (*name, Answer::Value(element.value.clone()));
+        self.take(key, name, call.zip(Some(&answer)), now);
+        Ok(answer)
+    }
+
+    /// Removes an element, if the list has it.
+    pub(crate) fn take(&mut self, key: &[u8], name: ElementKey, answers: Option<(ForCall, &Answer)>, now: WallMs) {
+        let Some(element) = self.keyspace.keys.aim(key).and_then(|entry| entry.list()?.elements.get(&name)) else {
+            return;
+        };
         let mut observed = Observed::nothing(self.me);
         observed.note(&element.tag(&name));
         let seen = observed.seen(&self.origins);
-        self.commit_answering(now, Action::Take { key: Raw(key), element: name, seen }, call.zip(Some(&answer)));
+        self.commit_answering(now, Action::Take { key: Raw(key), element: name, seen }, answers);
         self.settle_empty(key, now);
-        Ok(answer)
+    }
+
+    /// The elements of a list with their names, from its head.
+    pub fn elements(
+        &self,
+        key: &[u8],
+        now: WallMs,
+    ) -> Result<impl DoubleEndedIterator<Item = (ElementKey, &[u8])> + use<'_>> {
+        let elements = self.list(key, now)?.into_iter().flat_map(|list| list.iter(&self.origins));
+        Ok(elements.map(|(name, element)| (*name, &*element.value)))
     }
 
     /// `LLEN key`.

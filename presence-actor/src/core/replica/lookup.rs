@@ -33,7 +33,7 @@ impl Replica {
         self.if_live(self.keyspace.keys.get(key)?, now)
     }
 
-    fn if_live<'a>(&self, entry: &'a Entry, now: WallMs) -> Option<(&'a Entry, Type)> {
+    pub(super) fn if_live<'a>(&self, entry: &'a Entry, now: WallMs) -> Option<(&'a Entry, Type)> {
         if self.is_expired(entry, now) {
             return None;
         }

@@ -8,6 +8,7 @@
 
 mod again;
 mod counters;
+mod editing;
 mod exchange;
 mod folding;
 mod hashes;
@@ -23,6 +24,7 @@ mod sessions;
 mod sets;
 mod strings;
 mod sweep;
+pub(crate) mod table;
 mod watches;
 mod write;
 
@@ -189,6 +191,11 @@ impl Replica {
     /// Whether any key has a deadline, so that reading needs to know the time.
     pub fn needs_time(&self) -> bool {
         !self.keyspace.deadlines.is_empty()
+    }
+
+    /// How many keys are stored, hidden ones included and headcount's own left out, and how many deadlines.
+    pub fn stored_keys(&self) -> (usize, usize) {
+        (self.keyspace.keys.len() - self.keyspace.ledger.reserved_keys(), self.keyspace.deadlines.len())
     }
 
     /// A session's number, never used before by this node.

@@ -3,7 +3,8 @@
 use headcount_cluster::{Origin, WallMs};
 use smallvec::SmallVec;
 
-use super::Replica;
+use super::{ForCall, Replica};
+use crate::answers::Answer;
 use crate::blob::Blob;
 use crate::dot::{OriginIx, Owner, Tag};
 use crate::limits::{MAX_SEEN_BYTES, MAX_SEEN_COUNTS};
@@ -135,9 +136,13 @@ impl Replica {
 
     /// Removes what is seen of a key, its expiry included.
     pub(crate) fn remove_observed(&mut self, key: &[u8], now: WallMs) {
+        self.remove_answering(key, None, now);
+    }
+
+    pub(super) fn remove_answering(&mut self, key: &[u8], answers: Option<(ForCall, &Answer)>, now: WallMs) {
         let observed = self.observe_key(key, now);
         let seen = observed.seen(&self.origins);
-        self.commit(now, Action::Del { key: Raw(key), seen });
+        self.commit_answering(now, Action::Del { key: Raw(key), seen }, answers);
     }
 
     /// Removes the deadlines of a key whose data is gone. Whose operation took the data is not kept, so all that is

@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use headcount_cluster::WallMs;
 
-use super::Replica;
 use super::observe::Observed;
+use super::write::in_operations;
+use super::{ForCall, Replica};
+use crate::answers::Answer;
 use crate::blob::Blob;
 use crate::dot::Owner;
 use crate::error::Result;
@@ -18,7 +20,7 @@ use crate::store::members::Members;
 use crate::values::Values;
 
 impl Replica {
-    fn members(&self, key: &[u8], now: WallMs) -> Result<Option<&Members>> {
+    pub(super) fn members(&self, key: &[u8], now: WallMs) -> Result<Option<&Members>> {
         self.check_open()?;
         Ok(self.typed(key, Type::Set, now)?.and_then(|entry| entry.set()))
     }
@@ -52,9 +54,29 @@ impl Replica {
         Ok(added)
     }
 
+    /// Puts a set of any size in place of a key, as `SUNIONSTORE` does.
+    pub fn store_set(&mut self, key: &[u8], members: &[&[u8]], now: WallMs) -> Result<()> {
+        self.check_room(key)?;
+        self.del(&[key], now)?;
+        for members in in_operations(members) {
+            self.write_members(Owner::SHARED, key, members, now)?;
+        }
+        Ok(())
+    }
+
     /// `SREM key member..`
     pub fn srem(&mut self, key: &[u8], members: &[&[u8]], now: WallMs) -> Result<usize> {
         self.limits.check_values("srem", members)?;
+        self.remove_members(key, members, None, now)
+    }
+
+    pub(super) fn remove_members(
+        &mut self,
+        key: &[u8],
+        members: &[&[u8]],
+        answers: Option<(ForCall, &Answer)>,
+        now: WallMs,
+    ) -> Result<usize> {
         let Some(set) = self.members(key, now)? else { return Ok(0) };
         let mut observed = Observed::nothing(self.me);
         let mut removed: BTreeSet<&[u8]> = BTreeSet::new();
@@ -65,7 +87,7 @@ impl Replica {
         if !removed.is_empty() {
             let seen = observed.seen(&self.origins);
             let members = Several(removed.iter().map(|member| Raw(member)).collect());
-            self.commit(now, Action::Srem { key: Raw(key), members, seen });
+            self.commit_answering(now, Action::Srem { key: Raw(key), members, seen }, answers);
             self.settle_empty(key, now);
         }
         Ok(removed.len())

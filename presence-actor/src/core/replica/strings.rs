@@ -1,11 +1,13 @@
 //! `SET`, `SETEX`, `GET`.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use headcount_cluster::WallMs;
 
 use super::{ForCall, Replica};
-use crate::answers::Answer;
-use crate::checks::life;
+use crate::answers::{Answer, Lifetime};
+use crate::checks::{life, moment};
 use crate::dot::Owner;
 use crate::error::Result;
 use crate::op::Action;
@@ -17,10 +19,41 @@ impl Replica {
     /// `SET key value [EX seconds]`.
     pub fn set(&mut self, owner: Owner, key: &[u8], value: &[u8], seconds: Option<i64>, now: WallMs) -> Result<()> {
         let deadline = self.check_set("setex", key, value, seconds, now)?;
+        self.replace_value(owner, key, value, deadline, now);
+        Ok(())
+    }
+
+    /// `SET key value [PX ms | PXAT ms | KEEPTTL]`.
+    pub fn set_for(&mut self, key: &[u8], value: &[u8], lifetime: Lifetime, now: WallMs) -> Result<()> {
+        self.check_set("set", key, value, None, now)?;
+        self.replace_value(Owner::SHARED, key, value, self.deadline_of(key, lifetime, now)?, now);
+        Ok(())
+    }
+
+    /// `MSET key value..`: all of them, or none.
+    pub fn set_all(&mut self, pairs: &[[&[u8]; 2]], now: WallMs) -> Result<()> {
+        pairs.iter().try_for_each(|[key, value]| self.check_set("mset", key, value, None, now).map(drop))?;
+        for [key, value] in pairs {
+            self.replace_value(Owner::SHARED, key, value, None, now);
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn replace_value(&mut self, owner: Owner, key: &[u8], value: &[u8], deadline: Option<WallMs>, now: WallMs) {
         if deadline.is_some() || !self.set_again(owner, key, value, now) {
             self.write_value(owner, key, value, deadline, None, now);
         }
-        Ok(())
+    }
+
+    /// The deadline of a key that is to live so long from now.
+    pub(super) fn deadline_of(&self, key: &[u8], lifetime: Lifetime, now: WallMs) -> Result<Option<WallMs>> {
+        match lifetime {
+            Lifetime::Endless => Ok(None),
+            Lifetime::Kept => Ok(self.expires_at(key, now).flatten()),
+            Lifetime::ForMs(span_ms) => moment("set", now.0.saturating_add(span_ms)).map(Some),
+            Lifetime::Until(at) => moment("set", at.0).map(Some),
+        }
     }
 
     /// Checks what would be set, and makes a deadline of a life in seconds.
@@ -53,8 +86,18 @@ impl Replica {
 
     /// `GET key`.
     pub fn get(&self, key: &[u8], now: WallMs) -> Result<Option<Bytes>> {
+        Ok(self.view(key, now)?.map(View::to_bytes))
+    }
+
+    /// As [`get`](Self::get), without a copy.
+    pub fn value(&self, key: &[u8], now: WallMs) -> Result<Option<Cow<'_, [u8]>>> {
+        Ok(self.view(key, now)?.map(View::as_bytes))
+    }
+
+    #[inline]
+    fn view(&self, key: &[u8], now: WallMs) -> Result<Option<View<'_>>> {
         self.check_open()?;
         let entry = self.typed(key, Type::String, now)?;
-        Ok(entry.and_then(|entry| entry.string().view(&self.origins)).map(View::to_bytes))
+        Ok(entry.and_then(|entry| entry.string().view(&self.origins)))
     }
 }

@@ -6,6 +6,7 @@ use smallvec::SmallVec;
 use super::Replica;
 use crate::answers::{Answer, Answered, Dot, Taken};
 use crate::dot::OriginIx;
+use crate::limits::MAX_RUN_BYTES;
 use crate::op::{Action, Op, Seen};
 use crate::origin::Origins;
 use crate::store::erase::{Erase, ErasedCount};
@@ -166,4 +167,16 @@ impl Replica {
         }
         erase
     }
+}
+
+/// Cuts names into runs of which each fits into an operation.
+pub(super) fn in_operations<'a>(mut names: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [&'a [u8]]> {
+    std::iter::from_fn(move || {
+        let mut bytes = 0;
+        let beyond = names.iter().position(|name| {
+            bytes += name.len() + size_of::<u32>();
+            bytes > MAX_RUN_BYTES
+        });
+        names.split_off(..beyond.map_or(names.len(), |beyond| beyond.max(1))).filter(|run| !run.is_empty())
+    })
 }

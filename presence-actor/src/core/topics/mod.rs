@@ -12,12 +12,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::blob::Blob;
 use crate::core::{State, StateEvent};
 use crate::dot::Owner;
 use crate::error::Result;
 use crate::outbox::Posted;
 use crate::pubsub::interest::Kind;
+use crate::pubsub::listener::{Listener, SHARD_PREFIX};
 use crate::pubsub::topics::{Family, SubscriptionId};
 use crate::pubsub::{Event, Mailbox, glob, message};
 
@@ -44,8 +44,28 @@ impl State {
         Ok((id, mailbox, self.interest_version))
     }
 
+    /// Adds a listener to each of the names, or to none. Returns the numbers of the subscriptions, and the version of
+    /// this node's interest that peers have to confirm.
+    pub fn listen(
+        &mut self,
+        kind: Kind,
+        names: &[&[u8]],
+        listener: &Arc<dyn Listener>,
+    ) -> Result<(Vec<SubscriptionId>, u64)> {
+        for (before, name) in (self.topics.count()..).zip(names) {
+            self.check_topic(name)?;
+            self.limits.check_subscriptions(before)?;
+        }
+        let listen = |name: &&[u8]| {
+            let id = self.topics.add_listener(kind, name, Arc::clone(listener));
+            self.interest_changed(kind, name);
+            id
+        };
+        Ok((names.iter().map(listen).collect(), self.interest_version))
+    }
+
     /// Ends one subscription.
-    pub(crate) fn unsubscribe(&mut self, kind: Kind, name: &[u8], id: SubscriptionId) {
+    pub fn unsubscribe(&mut self, kind: Kind, name: &[u8], id: SubscriptionId) {
         if self.topics.remove(kind, name, id) {
             self.interest_changed(kind, name);
         }
@@ -136,8 +156,19 @@ impl State {
     /// `PUBSUB CHANNELS [pattern]`.
     pub fn channels(&self, pattern: Option<&[u8]>) -> Result<Vec<Bytes>> {
         self.check_topic(pattern.unwrap_or_default())?;
-        let fits = |topic: &&Blob| pattern.is_none_or(|pattern| glob::matches(pattern, topic));
-        let topics: BTreeSet<&Blob> = self.topics.topics().chain(self.interest.topics()).filter(fits).collect();
-        Ok(topics.into_iter().map(Blob::to_bytes).collect())
+        let fits = |topic: &[u8]| pattern.is_none_or(|pattern| glob::matches(pattern, topic));
+        let topics = self.subscribed(Kind::Topic, |topic| !topic.starts_with(SHARD_PREFIX) && fits(topic));
+        Ok(topics.into_iter().map(Bytes::copy_from_slice).collect())
+    }
+
+    /// The topics or the patterns that fit and have a subscriber anywhere in the cluster.
+    pub fn subscribed(&self, kind: Kind, fits: impl Fn(&[u8]) -> bool) -> BTreeSet<&[u8]> {
+        let names = self.topics.names().map(|(kind, name, _)| (kind, name)).chain(self.interest.names());
+        names.filter(|(of, name)| *of == kind && fits(name)).map(|(_, name)| &**name).collect()
+    }
+
+    /// `PUBSUB NUMSUB topic`, of the whole cluster.
+    pub fn subscribers(&self, topic: &[u8]) -> usize {
+        self.topics.subscribers(Kind::Topic, topic) as usize + self.interest.subscribers(topic)
     }
 }

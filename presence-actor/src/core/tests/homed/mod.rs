@@ -2,6 +2,7 @@
 
 mod blocked_pops;
 mod disputed;
+mod edits;
 mod goodbyes;
 mod lost_calls;
 mod overtaking;

@@ -1,0 +1,88 @@
+//! Edits: carried out once, and never sent to a home that would not understand them.
+
+use super::*;
+use crate::answers::{Edit, Only};
+use crate::wire::LINK_PROTOCOL_WITH_EDITS;
+
+type Prepare = fn(&mut World, &str);
+
+fn append(name: &str) -> HomedCommand {
+    HomedCommand::Edit { key: key(name), edit: Edit::Splice { at: None, bytes: key("x") } }
+}
+
+#[test]
+fn a_home_of_an_older_release_is_not_asked_and_the_caller_hears_why() {
+    let mut world = World::new(2);
+    world.cut(0, 1);
+    world.link_in(LINK_PROTOCOL_WITH_EDITS - 1, 0, 1);
+    world.rest();
+    let name = world.key_of(1);
+    let (mut edit, mut counted) = (world.call(0, append(&name)), world.call(0, count(&name)));
+    world.flush();
+    let Some(Err(Error::RefusedByHome { reason, .. })) = edit.outcome() else { panic!("{edit:?}") };
+    assert!(reason.contains("older release"), "{reason}");
+    assert_eq!(counted.outcome(), Some(Ok(Answer::Number(1))));
+    world.rest();
+    world.assert_at_rest();
+}
+
+#[test]
+fn the_next_home_does_not_repeat_an_edit_that_a_live_node_has_seen() {
+    let field = |value: Option<&str>, only| Edit::SetField { field: key("f"), value: value.map(key), only };
+    let cases: [(Prepare, Edit, Answer); 5] = [
+        (|world, name| world.set(0, name, "a"), Edit::Splice { at: None, bytes: key("b") }, Answer::Number(2)),
+        (|world, name| world.set(0, name, "a"), Edit::Take, value("a")),
+        (|world, name| _ = world.sadd(0, name, "m"), Edit::TakeMember { seed: 1 }, value("m")),
+        (|_, _| {}, field(Some("1"), Only::IF_MISSING), Answer::Nil),
+        (
+            |world, name| {
+                _ = world.nodes[0].replica.hset(crate::Owner::SHARED, name.as_bytes(), &[b"f", b"1"], world.now);
+            },
+            field(None, Only::if_equal(b"1")),
+            value("1"),
+        ),
+    ];
+    for (prepare, edit, expected) in cases {
+        let mut world = World::new(3);
+        let name = world.key_of(2);
+        prepare(&mut world, &name);
+        let mut warm = world.call(
+            0,
+            HomedCommand::CompareAndSet { key: key(&name), expected: Some(key("no")), new: None, seconds: None },
+        );
+        world.flush();
+        assert!(warm.outcome().is_some(), "the home serves");
+        let before = world.nodes[2].written();
+        let mut call = world.call(0, HomedCommand::Edit { key: key(&name), edit: edit.clone() });
+        world.transmit(0, usize::MAX);
+        while world.deliver(0, 2, false) {}
+        world.work();
+        assert!(world.nodes[2].written() > before, "{edit:?} is carried out");
+        world.transmit(2, usize::MAX);
+        while world.deliver(2, 1, false) {}
+        world.isolate(2);
+        world.down(2);
+        world.rounds(30);
+        assert_eq!(call.outcome(), Some(Ok(expected)), "{edit:?}");
+        assert_eq!(world.nodes[0].digest(), world.nodes[2].digest(), "{edit:?} was written once");
+    }
+}
+
+#[test]
+fn a_trim_and_a_concurrent_push_and_pop_leave_all_nodes_alike() {
+    let mut world = World::new(3);
+    let name = world.key_of(2);
+    world.push(0, &name, &["a", "b", "c"]);
+    world.flush();
+    let now = world.now;
+    let doomed: Vec<_> = world.nodes[0].elements(name.as_bytes(), now).unwrap().take(2).map(|(it, _)| it).collect();
+    world.nodes[0].discard(name.as_bytes(), &doomed, now);
+    world.push(1, &name, &["d"]);
+    let mut call = world.call(2, pop(&name));
+    world.rest();
+    let popped = call.outcome().unwrap().unwrap();
+    let left = if popped == value("a") { vec!["c", "d"] } else { vec!["d"] };
+    assert_eq!(world.elements(1, &name), left, "{popped:?}");
+    world.assert_converged();
+    world.assert_at_rest();
+}
