@@ -94,5 +94,9 @@ pub(crate) fn of(NodeStats { presence, cluster }: &NodeStats) -> Vec<Count> {
         actors = presence.actors => headcount_actors "Hosted actors on this node, matchmakers included.",
         actor_saved_bytes = presence.actor_saved_bytes => headcount_actor_saved_bytes_total
             "Bytes that the actors of this node have saved. They go to every node.",
+        resp_connections = presence.resp_connections => headcount_resp_connections "Redis clients that are connected.",
+        resp_commands = presence.resp_commands => headcount_resp_commands_total "Commands of Redis clients.",
+        resp_dropped = presence.resp_dropped => headcount_resp_dropped_total
+            "Redis clients that were refused, or disconnected for garbage or for not reading.",
     }
 }

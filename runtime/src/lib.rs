@@ -115,7 +115,7 @@
 //!
 //! # Layout
 //! A part uses only parts that stand before it here.
-//! - `names`: one name or several
+//! - `names`: one name or several; `ports`: where a node listens for others than its peers
 //! - `requests`: [`Requests`], questions from node to node
 //! - `clients`: how processes that are no nodes ask a node for something
 //! - `backend`: other places to keep the data: `RedisPresence`
@@ -128,7 +128,7 @@
 //! - [`node`]: [`Node`] and its builder; `backend/redis/node.rs`: the same over a Redis
 //! - `counts`: the names of a node's counters and gauges; `figures`: its metrics
 //! - `console`: what an operator asks, also from afar by a [`RemoteConsole`]
-//! - `http`: what a node tells over HTTP
+//! - `http`: what a node tells over HTTP; `resp`: the Redis protocol
 //! - `start`: the node's thread, which puts all of them together
 //! - `bin`: the program, with its console and its demo
 //!
@@ -152,8 +152,12 @@ mod http;
 mod lock;
 mod names;
 pub mod node;
+#[cfg(any(feature = "http", feature = "resp"))]
+mod ports;
 mod ranking;
 mod requests;
+#[cfg(feature = "resp")]
+mod resp;
 mod rooms;
 mod site;
 #[cfg(feature = "socketioxide")]

@@ -33,6 +33,7 @@ export interface Native {
   take(node: number): Piece[];
   ready(node: number, call: number): void;
   members(node: number): string;
+  respAddress(node: number): string | null;
   stats(node: number): string;
   save(node: number, nodes: number, milliseconds: number, call: number): void;
   leave(node: number, call: number): void;

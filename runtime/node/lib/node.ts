@@ -108,6 +108,11 @@ export class Node extends EventEmitter<NodeEvents> {
     return this.members()[0] as Member;
   }
 
+  /** Where this node answers Redis clients over TCP, as `ip:port`. */
+  get respAddress(): string | undefined {
+    return native.respAddress(this.#number) ?? undefined;
+  }
+
   /** Counters and gauges: those of `/stats`. */
   stats(): { presence: Record<string, number>; cluster: Record<string, unknown> } {
     return JSON.parse(native.stats(this.#number)) as ReturnType<Node["stats"]>;

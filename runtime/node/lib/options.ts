@@ -43,6 +43,20 @@ export interface NodeOptions {
   grace?: Time;
   homeRequires?: "any" | "majority";
   voters?: string[];
+  /** Lets the node answer Redis clients: `docs/redis-protocol.md`. */
+  resp?: {
+    /** `ip:port`, or a range. Without a password it must be of this machine alone. */
+    listen?: string;
+    unixSocket?: string;
+    password?: string;
+    /** Each as `"user:password"`. */
+    users?: string[];
+    tlsCertificate?: string;
+    tlsKey?: string;
+    maxConnections?: number;
+    maxUnreadBytes?: Bytes;
+    idleTimeout?: Time;
+  };
   limits?: {
     maxKeyBytes?: Bytes;
     maxValueBytes?: Bytes;

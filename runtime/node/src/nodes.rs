@@ -115,6 +115,12 @@ pub fn members(number: u32) -> Result<String, Failure> {
     })
 }
 
+/// Where the node answers Redis clients.
+#[napi]
+pub fn resp_address(number: u32) -> Result<Option<String>, Failure> {
+    with(number, |node| node.resp_address().map(|address| address.to_string()))
+}
+
 /// Counters and gauges, as JSON.
 #[napi]
 pub fn stats(number: u32) -> Result<String, Failure> {

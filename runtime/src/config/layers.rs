@@ -119,7 +119,7 @@ impl Layers {
     /// When no setting has the flag's name: a mistake in the program, not in its input.
     pub fn flag(mut self, flag: &str, value: Option<&str>) -> Result<Self, ConfigError> {
         let key = flag.trim_start_matches('-').replace('-', "_");
-        let Some(setting) = SETTINGS.iter().find(|setting| setting.key == key) else {
+        let Some(setting) = SETTINGS.iter().find(|setting| setting.key.replace('.', "_") == key) else {
             panic!("the flag {flag} names no setting");
         };
         if let Some(value) = value {

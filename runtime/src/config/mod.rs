@@ -13,6 +13,7 @@ pub(crate) mod keys;
 mod layers;
 mod pasted;
 mod redis;
+mod resp;
 mod setting;
 mod source;
 
@@ -31,6 +32,7 @@ use headcount_presence::limits::{Limits, MAX_VOTERS};
 pub use error::{Advice, ConfigError};
 pub use layers::Layers;
 pub use redis::{DESCRIBED, RedisConfig};
+pub use resp::RespConfig;
 pub use source::Source;
 
 /// Where a node listens unless it is told: reachable from this machine only.
@@ -97,6 +99,8 @@ pub struct Config {
     /// The names of the nodes of which more than half must agree where `home_requires` is [`HomeRequires::Majority`]:
     /// an odd few that are always to run, at most 31. Default: none, so that all known nodes count.
     pub voters: Vec<String>,
+    /// Where the node answers Redis clients. Default: nowhere.
+    pub resp: RespConfig,
     /// A Redis in place of a cluster; then only the name and `limits` of the other settings mean anything.
     pub redis: RedisConfig,
     /// Caps of the node's state and topics. `limits.grace` follows [`Config::grace`], `limits.gossip_interval`
@@ -128,6 +132,7 @@ impl Default for Config {
             grace: DEFAULT_GRACE,
             home_requires: HomeRequires::default(),
             voters: Vec::new(),
+            resp: RespConfig::default(),
             redis: RedisConfig::default(),
             limits: Limits::default(),
         }
@@ -145,6 +150,7 @@ impl Config {
         let (listen, spare_ports) = self.local_range("listen", &self.listen)?;
         let advertise = self.advertised(listen, spare_ports)?;
         self.http_addrs()?;
+        self.resp_addrs()?;
         self.check_data_dir(listen)?;
         let mut cluster = ClusterConfig::new(self.node_id(advertise)?, listen);
         // A port that is not known yet is in no default name either.
@@ -327,6 +333,7 @@ impl Config {
             ("grace", self.grace != idle.grace),
             ("home_requires", self.home_requires != idle.home_requires),
             ("voters", self.voters != idle.voters),
+            ("resp.*", self.resp != idle.resp),
         ];
         changed.into_iter().filter(|(_, changed)| *changed).map(|(key, _)| key).collect()
     }

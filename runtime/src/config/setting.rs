@@ -48,6 +48,18 @@ pub(super) const SETTINGS: &[Setting] = &[
     Setting { key: "grace", slot: Slot::Time(|c| &mut c.grace, None) },
     Setting { key: "home_requires", slot: Slot::Homes(|c| &mut c.home_requires) },
     Setting { key: "voters", slot: Slot::Texts(|c| &mut c.voters) },
+    Setting { key: "resp.listen", slot: Slot::OptionalText(|c| &mut c.resp.listen) },
+    Setting { key: "resp.unix_socket", slot: Slot::Path(|c| &mut c.resp.unix_socket) },
+    Setting { key: "resp.password", slot: Slot::Secret(|c| &mut c.resp.password) },
+    Setting { key: "resp.users", slot: Slot::Secrets(|c| &mut c.resp.users) },
+    Setting { key: "resp.tls_certificate", slot: Slot::Path(|c| &mut c.resp.tls_certificate) },
+    Setting { key: "resp.tls_key", slot: Slot::Path(|c| &mut c.resp.tls_key) },
+    Setting { key: "resp.max_connections", slot: Slot::Count(|c| &mut c.resp.max_connections, (1, 1_000_000)) },
+    Setting {
+        key: "resp.max_unread_bytes",
+        slot: Slot::Bytes(|c| &mut c.resp.max_unread_bytes, (64 * KIB, 256 * MIB)),
+    },
+    Setting { key: "resp.idle_timeout", slot: Slot::Time(|c| &mut c.resp.idle_timeout, Some((0, 30 * 86_400_000))) },
     Setting { key: "backend", slot: Slot::Backend(|c| &mut c.redis.url) },
     Setting { key: "redis.host", slot: Slot::OptionalText(|c| &mut c.redis.host) },
     Setting { key: "redis.port", slot: Slot::Small(|c| &mut c.redis.port) },
@@ -121,6 +133,7 @@ enum Slot {
     KeyMode(fn(&mut Config) -> &mut KeyMode),
     /// A text that no error shows.
     Secret(fn(&mut Config) -> &mut Option<String>),
+    Secrets(fn(&mut Config) -> &mut Vec<String>),
     Texts(fn(&mut Config) -> &mut Vec<String>),
     Switch(fn(&mut Config) -> &mut bool),
     Time(fn(&mut Config) -> &mut Duration, Option<(u64, u64)>),
@@ -206,6 +219,10 @@ impl Setting {
                 let hidden = || ConfigError::bad_value(self.key, "not a string", "a string in quotes");
                 *place(config) = Some(text(value).ok_or_else(hidden)?);
             }
+            Slot::Secrets(place) => {
+                let hidden = || ConfigError::bad_value(self.key, "something else", "a list of strings in quotes");
+                *place(config) = texts(value).ok_or_else(hidden)?;
+            }
             Slot::Texts(place) => {
                 *place(config) = texts(value).ok_or_else(|| misfit("a list of strings, such as [\"a\", \"b\"]"))?;
             }
@@ -273,6 +290,7 @@ impl Setting {
             | Slot::Keys(_)
             | Slot::KeyMode(_)
             | Slot::Secret(_)
+            | Slot::Secrets(_)
             | Slot::Small(_)
             | Slot::Texts(_)
             | Slot::Homes(_)

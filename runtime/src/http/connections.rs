@@ -5,15 +5,13 @@
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::io;
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{spawn_local, yield_now};
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
@@ -29,19 +27,8 @@ const MAX_CONNECTIONS: usize = 256;
 /// New connections after which the open ones get their turn.
 const IN_ONE_TURN: usize = 16;
 
-/// Connections that the system holds until this node takes them. A probe beyond it would lose a second.
-const BACKLOG: u32 = 4096;
-
 /// The longest head of a request.
 const MAX_HEAD_BYTES: usize = 128 * 1024;
-
-pub(super) fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
-    let socket = if addr.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    // On Windows this would let two processes have one port.
-    socket.set_reuseaddr(cfg!(unix))?;
-    socket.bind(addr)?;
-    socket.listen(BACKLOG)
-}
 
 pub(super) async fn serve(listener: TcpListener, desk: Rc<Desk>) {
     let mut open = VecDeque::<AbortOnDropHandle<_>>::new();

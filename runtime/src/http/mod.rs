@@ -29,7 +29,7 @@ use hyper::header::{
 use hyper::http::uri::{Authority, PathAndQuery};
 use hyper::{Method, Request, Response, StatusCode};
 
-use self::connections::{listen, serve};
+use self::connections::serve;
 use self::facts::Question;
 pub(crate) use self::fleet::answer_others;
 pub use self::warnings::LastWarnings;
@@ -42,7 +42,7 @@ pub(crate) fn open(node: &Node, config: &Config) -> Result<(), NodeError> {
     let Some((&addr, spare)) = addrs.split_first() else { return Ok(()) };
     let others = spare.last().map(|last| format!(", and as little at the ports up to {}", last.port()));
     let failed = |reason| NodeError::Http { addr, reason: format!("{reason}{}", others.as_deref().unwrap_or("")) };
-    let listener = spare.iter().fold(listen(addr), |bound, next| bound.or_else(|_| listen(*next))).map_err(failed)?;
+    let listener = crate::ports::listen_at_first(&addrs).map_err(failed)?;
     let at = listener.local_addr().map_err(failed)?;
     tracing::info!(node = %node.me().node, "a page, /health, /ready, /metrics, /members and /stats are at http://{at}");
     tokio::task::spawn_local(serve(listener, Rc::new(Desk { node: node.clone(), token: config.http_token.clone() })));

@@ -64,6 +64,14 @@ impl NodeBuilder {
         self
     }
 
+    /// The `ip:port` at which the node answers Redis clients; it needs the cargo feature `resp`. Of a range of ports it
+    /// takes the first that is free. It must be of this machine alone, unless the [configuration](Config::resp) has a
+    /// password.
+    pub fn resp(mut self, address: impl Into<String>) -> Self {
+        self.config.resp.listen = Some(address.into());
+        self
+    }
+
     /// How long the node looks for a first seed before it goes on alone.
     pub fn join_timeout(mut self, timeout: Duration) -> Self {
         self.config.join_timeout = timeout;

@@ -8,6 +8,7 @@ mod fleet;
 mod game;
 mod members;
 mod outcome;
+mod resp;
 mod save;
 
 use std::fmt;
@@ -26,6 +27,7 @@ pub use self::builder::NodeBuilder;
 pub(crate) use self::members::View;
 pub use self::members::{MemberEvent, Members};
 pub use self::outcome::{LeaveReport, NodeError, Ready, StopReason};
+use self::resp::RespFigures;
 pub use self::save::SaveError;
 use crate::config::Config;
 use crate::disk::Saver;
@@ -52,6 +54,7 @@ pub struct Node {
     pub(crate) namespaces: Arc<Namespaces>,
     pub(crate) site: Arc<Site>,
     pub(crate) view: Arc<View>,
+    pub(crate) resp: Arc<RespFigures>,
     pub(crate) saver: Option<Saver>,
     pub(crate) orders: mpsc::Sender<Order>,
     pub(crate) ready: watch::Receiver<Option<ReadyBy>>,
@@ -199,6 +202,9 @@ impl Node {
         let mut presence = self.shared.read(|state, _| state.stats());
         presence.actors = self.site.actors.load(Ordering::Relaxed);
         presence.actor_saved_bytes = self.site.saved_bytes.load(Ordering::Relaxed);
+        presence.resp_connections = self.resp.connections.load(Ordering::Relaxed);
+        presence.resp_commands = self.resp.commands.load(Ordering::Relaxed);
+        presence.resp_dropped = self.resp.dropped.load(Ordering::Relaxed);
         NodeStats { presence, cluster: self.view.cluster.lock().clone() }
     }
 

@@ -110,4 +110,12 @@ pub enum NodeError {
     /// The node cannot start from its folder in `data_dir`.
     #[error(transparent)]
     Disk(#[from] DiskError),
+    /// The node cannot answer Redis clients as its settings say.
+    #[error("setting `{setting}`: {reason}")]
+    Resp {
+        /// The setting.
+        setting: &'static str,
+        /// What is wrong with it.
+        reason: String,
+    },
 }

@@ -23,7 +23,7 @@ const QUEUE: usize = 1 << 20;
 /// Changes that the task applies before other tasks run.
 const SLICE: usize = 256;
 
-pub(super) struct Follower {
+pub(crate) struct Follower {
     index: Arc<Mutex<Index>>,
     _task: AbortOnDropHandle<()>,
 }
@@ -31,19 +31,25 @@ pub(super) struct Follower {
 struct Index {
     watch: Watch,
     order: Order,
+    /// Whether changes were lost, so that the order has to be made anew.
+    has_gap: bool,
     /// Of the task. Readers poll the watch with it, so that they do not take the task's place.
     waker: Waker,
 }
 
 type Entry = (Reverse<i64>, Bytes);
 
-pub(super) struct Order(BTreeSet<Entry>);
+pub(crate) struct Order(BTreeSet<Entry>);
 
 impl Follower {
-    #[allow(clippy::unused_async)] // `OnceCell` takes a future
-    pub(super) async fn start(presence: &ClusterPresence, key: &str) -> Result<Self, Error> {
-        let mut watch = presence.watch_with_queue(key.as_bytes(), QUEUE)?;
-        let index = Arc::new(Mutex::new(Index { order: Order::of(&mut watch), watch, waker: Waker::noop().clone() }));
+    pub(crate) fn start(presence: &ClusterPresence, key: &[u8]) -> Result<Self, Error> {
+        let mut watch = presence.watch_with_queue(key, QUEUE)?;
+        let index = Arc::new(Mutex::new(Index {
+            order: Order::of(&mut watch),
+            watch,
+            has_gap: false,
+            waker: Waker::noop().clone(),
+        }));
         let followed = Arc::clone(&index);
         let task = tokio::spawn(poll_fn(move |context| {
             let mut index = followed.lock();
@@ -59,14 +65,34 @@ impl Follower {
         index.catch_up(QUEUE);
         read(&index.order)
     }
+
+    /// For a reader that holds the lock of the state. `None` while the order has to be made anew, which needs that
+    /// lock.
+    #[cfg(feature = "resp")]
+    pub(crate) fn read_at_once<T>(&self, read: impl FnOnce(&Order) -> T) -> Option<T> {
+        let mut index = self.index.try_lock_for(std::time::Duration::from_millis(50))?;
+        index.follow(usize::MAX);
+        (!index.has_gap).then(|| read(&index.order))
+    }
 }
 
 impl Index {
     fn catch_up(&mut self, most: usize) {
+        self.follow(most);
+        if std::mem::take(&mut self.has_gap) {
+            self.order = Order::of(&mut self.watch);
+        }
+    }
+
+    /// Applies changes up to a gap. The task is woken when any are left.
+    fn follow(&mut self, most: usize) {
         for _ in 0..most {
+            if self.has_gap {
+                break;
+            }
             match self.watch.poll_next_unpin(&mut Context::from_waker(&self.waker)) {
                 Poll::Ready(Some(WatchEvent::Change(change))) => self.order.apply(&change),
-                Poll::Ready(Some(_)) => self.order = Order::of(&mut self.watch),
+                Poll::Ready(Some(_)) => self.has_gap = true,
                 Poll::Ready(None) | Poll::Pending => return,
             }
         }
@@ -77,9 +103,10 @@ impl Index {
 impl Order {
     fn of(watch: &mut Watch) -> Self {
         let fields = watch.current().unwrap_or_default().into_iter();
-        let mut entries: Vec<Entry> = fields.filter_map(|field| entry(&field, field.new.as_ref())).collect();
-        entries.sort_unstable();
-        Self(entries.into_iter().collect())
+        fields
+            .filter_map(|field| entry(&field, field.new.as_ref()))
+            .map(|(points, player)| (points.0, player))
+            .collect()
     }
 
     fn apply(&mut self, change: &Change) {
@@ -91,7 +118,7 @@ impl Order {
         }
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
@@ -112,6 +139,37 @@ impl Order {
             points: *points,
         };
         entries.map(ranked).collect()
+    }
+}
+
+/// The order of a Redis sorted set: the fewest points first, and equal ones still by their names.
+#[cfg(feature = "resp")]
+impl Order {
+    pub(crate) fn count_below(&self, points: i128) -> usize {
+        match i64::try_from(points.saturating_sub(1)) {
+            Ok(most) => self.len() + 1 - self.place_of(most),
+            Err(_) if points < 0 => 0,
+            Err(_) => self.len(),
+        }
+    }
+
+    pub(crate) fn upwards(&self, rank: usize) -> Option<(i64, Bytes)> {
+        let (Reverse(points), _) = *self.0.get_index(self.len().checked_sub(rank + 1)?)?;
+        let (_, player) = self.0.get_index(self.place_of(points) - 1 + rank - self.count_below(points.into()))?;
+        Some((points, player.clone()))
+    }
+
+    pub(crate) fn rank_upwards(&self, points: i64, player: &[u8]) -> usize {
+        let position = self.0.rank(&(Reverse(points), Bytes::copy_from_slice(player)));
+        self.count_below(points.into()) + position + 1 - self.place_of(points)
+    }
+}
+
+impl FromIterator<(i64, Bytes)> for Order {
+    fn from_iter<I: IntoIterator<Item = (i64, Bytes)>>(players: I) -> Self {
+        let mut entries: Vec<Entry> = players.into_iter().map(|(points, player)| (Reverse(points), player)).collect();
+        entries.sort_unstable();
+        Self(entries.into_iter().collect())
     }
 }
 

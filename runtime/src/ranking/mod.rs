@@ -14,7 +14,7 @@ use headcount_presence::integer::integer;
 use headcount_presence::{Error, Presence as _};
 use tokio::sync::OnceCell;
 
-use self::index::{Follower, Order};
+pub(crate) use self::index::{Follower, Order};
 use crate::site::{Site, at_once};
 
 /// The players of a hash by their points, the highest first. It answers from this node's replica.
@@ -43,7 +43,7 @@ impl Ranking {
     pub(crate) async fn open(site: &Arc<Site>, key: &str) -> Result<Self, Error> {
         at_once(site.presence.hlen(key))?;
         let follower = site.part(key, OnceCell::new);
-        follower.get_or_try_init(|| Follower::start(&site.presence, key)).await?;
+        follower.get_or_try_init(async || Follower::start(&site.presence, key.as_bytes())).await?;
         Ok(Self { site: Arc::clone(site), key: key.into(), follower })
     }
 

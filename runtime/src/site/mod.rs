@@ -23,6 +23,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::lease::Leases;
+#[cfg(feature = "resp")]
+pub(crate) use self::threads::Spawner;
 pub(crate) use self::threads::Threads;
 use crate::requests::Exchange;
 

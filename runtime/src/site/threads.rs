@@ -36,26 +36,11 @@ impl Threads {
         let hash = xxhash_rust::xxh3::xxh3_64(id.as_bytes()) as usize;
         let Some(index) = hash.checked_rem(self.of_actors.len()) else { return &self.of_node };
         self.of_actors[index].get_or_init(|| {
-            self.start().unwrap_or_else(|error| {
+            Spawner::on_new_thread("headcount-actors", self.ended.clone()).unwrap_or_else(|error| {
                 tracing::error!("no thread for actors could be started, so they share the node's: {error}");
                 self.of_node.clone()
             })
         })
-    }
-
-    fn start(&self) -> std::io::Result<Spawner> {
-        let ((spawner, starts), ended) = (mpsc::unbounded_channel(), self.ended.clone());
-        let (tell, told) = std::sync::mpsc::channel();
-        thread::Builder::new().name("headcount-actors".to_owned()).spawn(move || {
-            match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-                Ok(runtime) => {
-                    drop(tell);
-                    LocalSet::new().block_on(&runtime, run(starts, ended));
-                }
-                Err(error) => drop(tell.send(error)),
-            }
-        })?;
-        told.recv().map_or(Ok(Spawner(spawner)), Err)
     }
 
     pub(super) fn close(&self) {
@@ -64,6 +49,22 @@ impl Threads {
 }
 
 impl Spawner {
+    /// Starts a thread, which runs until `ended`.
+    pub(crate) fn on_new_thread(name: &str, ended: CancellationToken) -> std::io::Result<Self> {
+        let (spawner, starts) = mpsc::unbounded_channel();
+        let (tell, told) = std::sync::mpsc::channel();
+        thread::Builder::new().name(name.to_owned()).spawn(
+            move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+                Ok(runtime) => {
+                    drop(tell);
+                    LocalSet::new().block_on(&runtime, run(starts, ended));
+                }
+                Err(error) => drop(tell.send(error)),
+            },
+        )?;
+        told.recv().map_or(Ok(Self(spawner)), Err)
+    }
+
     pub(crate) fn spawn<F: Future<Output = ()> + 'static>(&self, make: impl FnOnce() -> F + Send + 'static) {
         // It fails when the node has ended.
         drop(self.0.send(Box::new(|tasks| drop(tasks.spawn_local(make())))));

@@ -4,7 +4,7 @@
 //!
 //! - `joining`: port, file and seeds
 //! - `runner`: what that thread does until the node ends; `clients`: its answers to clients
-//! - `outside`: the file of keys and HTTP, which a simulated node does not have
+//! - `outside`: the file of keys, HTTP and the Redis protocol, which a simulated node does not have
 
 mod clients;
 mod joining;
@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use actix::Actor;
 use headcount_cluster::World;
+use headcount_cluster::clock::ExactClock;
 use headcount_presence::ClusterPresence;
 use headcount_presence::actor::PresenceActor;
 use headcount_presence::handle::Shared;
@@ -37,6 +38,11 @@ impl NodeBuilder {
     /// [`NodeError`]. After an error, or when the future is dropped, nothing is left running.
     pub async fn start(self) -> Result<Node, NodeError> {
         let joining = Joining::new(&self.config)?;
+        let mut world = World::real();
+        if self.config.resp.is_on() {
+            // For the whole node: beside a coarser clock, time would seem to go back, and that ends a home's lease.
+            world.clock = Arc::new(ExactClock);
+        }
         let outside = Outside::new(self.config, &joining.cluster);
         let (started, start) = oneshot::channel();
         let name = format!("headcount-{}", joining.cluster.node);
@@ -46,7 +52,7 @@ impl NodeBuilder {
                 Err(error) => return drop(started.send(Err(NodeError::Thread(error.to_string())))),
             };
             let tasks = tokio::task::LocalSet::new();
-            tasks.block_on(&runtime, run(joining.join(World::real(), None), Some(outside), started));
+            tasks.block_on(&runtime, run(joining.join(world, None), Some(outside), started));
         });
         thread.map_err(|error| NodeError::Thread(error.to_string()))?;
         start.await.unwrap_or(Err(NodeError::Stopped(StopReason::Failed)))
@@ -110,6 +116,7 @@ async fn run(
         saver,
         site,
         namespaces: Arc::default(),
+        resp: Arc::default(),
         view: Arc::new(View::new(&cluster)),
         orders: mpsc::channel(1).0,
         ready: ready.subscribe(),
@@ -122,11 +129,15 @@ async fn run(
     #[cfg(feature = "metrics")]
     let _telling = crate::figures::facade::tell(node.clone());
     let (orders, ordered) = mpsc::channel(1);
-    let runner = Runner { cluster, node: node.clone(), ready, stopped, clients: None, first_save: JoinSet::new() };
-    if let Some(Err(error)) = outside.map(|outside| outside.attend(&node)) {
-        drop(started.send(Err(error)));
-    } else if started.send(Ok(Node { orders, ..node.clone() })).is_ok() {
-        runner.follow(told, ordered, gossip_interval).await;
+    match outside.map(|outside| outside.attend(&node)).transpose() {
+        Err(error) => drop(started.send(Err(error))),
+        Ok(doors) => {
+            let (doors, first_save) = (doors.unwrap_or_default(), JoinSet::new());
+            let runner = Runner { cluster, node: node.clone(), ready, stopped, clients: None, doors, first_save };
+            if started.send(Ok(Node { orders, ..node.clone() })).is_ok() {
+                runner.follow(told, ordered, gossip_interval).await;
+            }
+        }
     }
     node.site.close();
     node.exchange.close();

@@ -1,4 +1,4 @@
-//! What a node has to do with besides its cluster: strangers, its file of keys, HTTP.
+//! What a node has to do with besides its cluster: strangers, its file of keys, HTTP, Redis clients.
 //!
 //! Only a node with a thread of its own has these, and their tasks end with that thread.
 
@@ -17,6 +17,23 @@ pub(super) struct Outside {
     keyring: Option<Arc<Keyring>>,
 }
 
+/// Those of the doors that a leaving node closes before it finishes its calls.
+#[derive(Default)]
+pub(super) struct Doors {
+    #[cfg(feature = "resp")]
+    resp: Option<crate::resp::OpenDoor>,
+}
+
+impl Doors {
+    #[cfg_attr(not(feature = "resp"), allow(clippy::unused_async))]
+    pub(super) async fn part(&mut self) {
+        #[cfg(feature = "resp")]
+        if let Some(door) = &mut self.resp {
+            door.part().await;
+        }
+    }
+}
+
 impl Outside {
     pub(super) fn new(config: Config, cluster: &ClusterConfig) -> Self {
         let is_exposed = !cluster.listen.ip().is_loopback() || !cluster.advertise.ip().is_loopback();
@@ -24,8 +41,8 @@ impl Outside {
     }
 
     /// Begins, once the node listens.
-    #[cfg_attr(not(feature = "http"), allow(clippy::unnecessary_wraps))]
-    pub(super) fn attend(self, node: &Node) -> Result<(), NodeError> {
+    #[cfg_attr(not(any(feature = "http", feature = "resp")), allow(clippy::unnecessary_wraps))]
+    pub(super) fn attend(self, node: &Node) -> Result<Doors, NodeError> {
         if self.is_exposed {
             self.warn_of_strangers(&node.me());
         }
@@ -37,7 +54,10 @@ impl Outside {
         }
         #[cfg(feature = "http")]
         crate::http::open(node, &self.config)?;
-        Ok(())
+        Ok(Doors {
+            #[cfg(feature = "resp")]
+            resp: crate::resp::OpenDoor::open(node, &self.config)?,
+        })
     }
 
     /// Says so when others than the owner of the cluster can take part.

@@ -4,6 +4,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use headcount_cluster::Cluster;
 use headcount_presence::actor::PresenceEvent;
 use headcount_presence::core::State;
@@ -12,6 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::clients::ServedClients;
+use super::outside::Doors;
 use crate::node::{FINISH_DEADLINE, FLUSH_INTERVAL, LEAVE_DEADLINE, LeaveReport, Node, Order, ReadyBy, StopReason};
 
 /// How long a node waits for its disk before it says that it is ready. The log tells of a disk that fails.
@@ -27,6 +29,7 @@ pub(super) struct Runner {
     pub(super) stopped: watch::Sender<Option<StopReason>>,
     /// From when the node is ready, or waits for its fleet.
     pub(super) clients: Option<ServedClients>,
+    pub(super) doors: Doors,
     pub(super) first_save: JoinSet<ReadyBy>,
 }
 
@@ -96,14 +99,12 @@ impl Runner {
         self.clients.get_or_insert_with(|| ServedClients::serve(self.cluster.clients(), self.node.clone()));
     }
 
-    async fn leave(self) -> LeaveReport {
+    async fn leave(mut self) -> LeaveReport {
         let Node { shared, exchange, site, .. } = &self.node;
         site.leave().await;
         let (finished_by, flushed_by) = (Instant::now() + FINISH_DEADLINE, Instant::now() + LEAVE_DEADLINE / 2);
         // Clients make requests, and the handlers of requests make calls: so they finish in this order.
-        if let Some(clients) = self.clients {
-            clients.part().await;
-        }
+        futures::join!(OptionFuture::from(self.clients.map(ServedClients::part)), self.doors.part());
         let (withdrawn, last) = (shared.on_topics(State::end_all_receiving), exchange.last_request());
         let is_withdrawn = || shared.read(|state, _| state.interest_noted() >= withdrawn);
         // A handler that hangs must leave the calls some time.

@@ -82,7 +82,7 @@ impl Answer {
     }
 
     /// The kind of an error: its text, without what only explains it.
-    fn refused(text: &str) -> Self {
+    pub(crate) fn refused(text: &str) -> Self {
         const EXPLAINED: [&str; 4] = ["WRONGTYPE", "ERR invalid expire time", "ERR timeout is", "ERR unknown command"];
         let kind = match text {
             "ERR decrement would overflow" => "ERR increment or decrement would overflow",

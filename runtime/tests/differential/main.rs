@@ -9,6 +9,8 @@
 
 mod answer;
 mod differences;
+#[cfg(feature = "resp")]
+mod door;
 mod local;
 mod over_there;
 mod patterns;

@@ -60,9 +60,13 @@ impl Redis {
         Self { connection: connect(server.port), server }
     }
 
+    pub(crate) fn port(&self) -> u16 {
+        self.server.port
+    }
+
     /// A connection of its own.
     pub(crate) fn connect(&self) -> Connection {
-        connect(self.server.port)
+        connect(self.port())
     }
 
     /// What it answers to each step, from an empty database on.

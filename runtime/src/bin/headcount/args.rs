@@ -52,6 +52,9 @@ Two nodes on one machine. Both have the same seeds, so that either finds the oth
   headcount node --name a --listen 127.0.0.1:7946 --seeds 127.0.0.1:7946,127.0.0.1:7947
   headcount node --name b --listen 127.0.0.1:7947 --seeds 127.0.0.1:7946,127.0.0.1:7947
 
+A node that answers Redis clients:
+  headcount node --name a --resp-listen 127.0.0.1:6379
+
 A node that keeps its data in a Redis:
   headcount node --name a --backend redis://127.0.0.1:6379/0";
 
@@ -70,6 +73,10 @@ pub(crate) struct NodeTask {
     /// Where to answer HTTP: /health, /ready, /metrics, /members and /stats [default: nowhere]
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) http: Option<String>,
+    /// Where to answer Redis clients, such as 127.0.0.1:6379. Where other machines reach it, it needs a password in
+    /// `HEADCOUNT_RESP_PASSWORD` or the configuration file [default: nowhere]
+    #[arg(long, value_name = "IP:PORT")]
+    pub(crate) resp_listen: Option<String>,
     /// Exit when no seed is reached, instead of going on alone
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) require_join: Option<String>,

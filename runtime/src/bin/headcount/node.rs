@@ -125,6 +125,7 @@ fn load(task: &NodeTask) -> Result<Config, ConfigError> {
         .flag("--name", task.name.as_deref())?
         .flag("--listen", task.listen.as_deref())?
         .flag("--http", task.http.as_deref())?
+        .flag("--resp-listen", task.resp_listen.as_deref())?
         .flag("--require-join", task.require_join.as_deref())?
         .flag("--fleet-size", task.fleet_size.as_deref())?
         .flag("--data-dir", task.data_dir.as_deref())?

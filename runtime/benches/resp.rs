@@ -1,0 +1,156 @@
+//! The Redis protocol of one node and of three, beside `redis-server`, under `redis-benchmark`.
+//!
+//! On few cores `redis-benchmark` is its own limit, so the figure that counts is the processor time of the servers for
+//! a command. Servers take turns, and the median of the turns is shown. An argument chooses commands by their names.
+
+#![allow(clippy::disallowed_methods)] // it measures real time
+
+#[path = "compare/competitor.rs"]
+mod competitor;
+#[allow(dead_code)] // other benchmarks use the rest
+mod measure;
+#[path = "../../cluster/tests/ports/mod.rs"]
+mod ports;
+
+use std::io::{self, Read as _, Write as _};
+use std::net::{Ipv4Addr, Shutdown, TcpStream};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use crate::competitor::{Competitor, Unavailable};
+use crate::measure::median;
+use crate::ports::free_port;
+
+const TURNS: usize = 3;
+
+/// A command, and the subscribers of its channel. 10,000 values stand in for `__rand_int__`.
+const ROWS: [(&str, usize); 10] = [
+    ("SET key:__rand_int__ xxx", 0),
+    ("GET key:__rand_int__", 0),
+    ("INCR counter:__rand_int__", 0),
+    ("SADD set element:__rand_int__", 0),
+    ("HSET hash element:__rand_int__ xxx", 0),
+    ("LPUSH list xxx", 0),
+    ("RPOP list", 0),
+    ("PUBLISH news xxx", 0),
+    ("PUBLISH news xxx", 1),
+    ("PUBLISH news xxx", 10),
+];
+
+/// Processes that answer as one server. Commands go to the first port, subscribers to the last.
+struct Server {
+    processes: Vec<Competitor>,
+    ports: Vec<u16>,
+}
+
+impl Server {
+    fn redis() -> Result<Self, Unavailable> {
+        let (port, mut command) = (free_port(), Command::new("redis-server"));
+        command.args(["--bind", "127.0.0.1", "--save", "", "--loglevel", "warning", "--port", &port.to_string()]);
+        let process = Competitor::start(&mut command).map_err(Unavailable::running("redis-server", "redis-server"))?;
+        Ok(Self { processes: vec![process], ports: vec![port] }.ready())
+    }
+
+    fn nodes(count: usize) -> Self {
+        let listens: Vec<String> = (0..count).map(|_| format!("127.0.0.1:{}", free_port())).collect();
+        let ports: Vec<u16> = (0..count).map(|_| free_port()).collect();
+        let start = |(n, (listen, port)): (usize, (&String, &u16))| {
+            let mut command = Command::new(env!("CARGO_BIN_EXE_headcount"));
+            command.args(["node", "--log", "error", "--name", &format!("n{n}"), "--listen", listen]);
+            command.args(["--seeds", &listens.join(","), "--fleet-size", &count.to_string()]);
+            Competitor::start(command.args(["--resp-listen", &format!("127.0.0.1:{port}")])).expect("the program runs")
+        };
+        Self { processes: listens.iter().zip(&ports).enumerate().map(start).collect(), ports }.ready()
+    }
+
+    fn ready(self) -> Self {
+        for port in &self.ports {
+            let is_ready = |_: &u32| {
+                std::thread::sleep(Duration::from_millis(20));
+                ask(*port, "DBSIZE").is_ok_and(|(_, first)| first == b':')
+            };
+            (0..3000).find(is_ready).expect("the server becomes ready");
+        }
+        self
+    }
+
+    /// Microseconds for which all threads have run.
+    fn processor_us(&self) -> f64 {
+        let threads = |process: &Competitor| std::fs::read_dir(format!("/proc/{}/task", process.0.id()));
+        let threads = self.processes.iter().flat_map(|process| threads(process).expect("this needs Linux")).flatten();
+        let stats = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("schedstat")).ok());
+        stats.filter_map(|stat| stat.split(' ').next()?.parse::<f64>().ok()).sum::<f64>() / 1e3
+    }
+
+    /// Microseconds of processor time for a command, and thousands of commands a second.
+    fn measure(&self, command: &str, subscribers: usize, depth: usize) -> Result<[f64; 2], Unavailable> {
+        let last = self.ports[self.ports.len() - 1];
+        let subscribe = |_| ask(last, "SUBSCRIBE news").expect("a subscription").0;
+        let subscribers: Vec<TcpStream> = (0..subscribers).map(subscribe).collect();
+        let count = if depth == 1 { 50_000 } else { 400_000 };
+        let mut load = Command::new("redis-benchmark");
+        load.args(["-q", "-c", "50", "-r", "10000", "-P", &depth.to_string(), "-n", &count.to_string()]);
+        load.args(["-p", &self.ports[0].to_string()]).args(command.split(' ')).stderr(Stdio::null());
+        std::thread::scope(|scope| {
+            for mut subscriber in &subscribers {
+                scope.spawn(move || io::copy(&mut subscriber, &mut io::sink()));
+            }
+            let (before, start) = (self.processor_us(), Instant::now());
+            let output = load.output();
+            let (used, elapsed) = (self.processor_us() - before, start.elapsed());
+            for subscriber in &subscribers {
+                subscriber.shutdown(Shutdown::Both).expect("no subscriber was disconnected");
+            }
+            if !output.map_err(Unavailable::running("redis-benchmark", "redis-tools"))?.status.success() {
+                return Err(Unavailable::Failed("redis-benchmark", format!("{command} got an error")));
+            }
+            Ok([used / f64::from(count), f64::from(count) / elapsed.as_secs_f64() / 1e3])
+        })
+    }
+}
+
+/// A connection, and the first byte of the reply to its command.
+fn ask(port: u16, line: &str) -> io::Result<(TcpStream, u8)> {
+    let (mut stream, mut first) = (TcpStream::connect((Ipv4Addr::LOCALHOST, port))?, [0]);
+    stream.write_all(format!("{line}\r\n").as_bytes())?;
+    stream.read_exact(&mut first)?;
+    Ok((stream, first[0]))
+}
+
+fn compare() -> Result<(), Unavailable> {
+    let chosen = std::env::args().skip(1).find(|arg| !arg.starts_with('-'));
+    let servers = [Server::redis()?, Server::nodes(1), Server::nodes(3)];
+    for depth in [16, 1] {
+        println!(
+            "\n50 connections, pipelines of {depth}: us of processor time for a command; thousand commands a second"
+        );
+        println!(
+            "{:<12}{:>8}{:>8}{:>8}{:>8}  |{:>8}{:>8}{:>8}",
+            "", "Redis", "1 node", "ratio", "3 nodes", "Redis", "1 node", "3 nodes"
+        );
+        for (command, subscribers) in ROWS {
+            let name = command.split(' ').next().unwrap_or_default();
+            if chosen.as_ref().is_some_and(|chosen| !chosen.contains(name)) {
+                continue;
+            }
+            let mut taken = [(); 3].map(|()| Vec::new());
+            for turn in 0..TURNS * servers.len() {
+                taken[turn % servers.len()].push(servers[turn % servers.len()].measure(command, subscribers, depth)?);
+            }
+            let middle = |figure: usize| taken.each_ref().map(|all| median(all.iter().map(|it| it[figure]).collect()));
+            let ([redis, one, three], [of_redis, of_one, of_three]) = (middle(0), middle(1));
+            let name = if name == "PUBLISH" { format!("{name} {subscribers}") } else { name.to_owned() };
+            let ratio = one / redis;
+            println!(
+                "{name:<12}{redis:>8.2}{one:>8.2}{ratio:>8.2}{three:>8.2}  |{of_redis:>8.0}{of_one:>8.0}{of_three:>8.0}"
+            );
+        }
+    }
+    Ok(())
+}
+
+fn main() {
+    if let Err(unavailable) = compare() {
+        println!("nothing to compare with: {unavailable}");
+    }
+}

@@ -1,0 +1,22 @@
+//! What a node knows of its Redis clients.
+
+use std::net::SocketAddr;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+
+use super::Node;
+
+#[derive(Debug, Default)]
+pub(crate) struct RespFigures {
+    pub(crate) address: OnceLock<SocketAddr>,
+    pub(crate) connections: AtomicUsize,
+    pub(crate) commands: AtomicU64,
+    pub(crate) dropped: AtomicU64,
+}
+
+impl Node {
+    /// Where this node answers [Redis clients](super::NodeBuilder::resp) over TCP, with the port that it has got.
+    pub fn resp_address(&self) -> Option<SocketAddr> {
+        self.resp.address.get().copied()
+    }
+}

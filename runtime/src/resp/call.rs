@@ -1,0 +1,83 @@
+//! What a command on data works with while the lock of the state is held, and how it goes on when it has to wait.
+
+use std::sync::Arc;
+
+use futures::future::LocalBoxFuture;
+use headcount_cluster::WallMs;
+use headcount_presence::core::State;
+use headcount_presence::door::{Answer, Edit, HomedCommand};
+use rand::rngs::SmallRng;
+
+use super::Door;
+use super::refusal::Outcome;
+use super::replies::{Protocol, Replies};
+
+/// The words behind a command's name. Their number fits the command's arity.
+pub(super) type Args<'a> = &'a [&'a [u8]];
+
+pub(super) type Read<'a> = Call<'a, &'a State>;
+pub(super) type Write<'a> = Call<'a, &'a mut State>;
+
+pub(super) struct Call<'a, S> {
+    /// The command's name in lower case.
+    pub(super) name: &'static str,
+    pub(super) state: S,
+    /// For a read it is zero while no key has a deadline.
+    pub(super) now: WallMs,
+    pub(super) out: &'a mut Replies,
+    pub(super) rng: &'a mut SmallRng,
+    pub(super) door: &'a Arc<Door>,
+    pub(super) later: &'a mut Option<Later>,
+}
+
+/// The rest of a command. It runs without the lock, and no later command of its client begins before it has ended.
+pub(super) struct Later {
+    pub(super) reply: LocalBoxFuture<'static, Replies>,
+    /// Whether it may wait for ever, so that it ends with its client's input.
+    pub(super) blocks: bool,
+    /// Whether it is the only command of a transaction.
+    pub(super) is_in_array: bool,
+}
+
+impl Later {
+    pub(super) fn new(
+        door: &Arc<Door>,
+        protocol: Protocol,
+        rest: impl AsyncFnOnce(&Door, &mut Replies) -> Outcome + 'static,
+    ) -> Self {
+        let door = Arc::clone(door);
+        let reply = async move {
+            let mut out = Replies::new(protocol);
+            let outcome = rest(&door, &mut out).await;
+            out.settle(0, outcome);
+            out
+        };
+        Self { reply: Box::pin(reply), blocks: false, is_in_array: false }
+    }
+}
+
+impl Write<'_> {
+    #[allow(clippy::unnecessary_wraps)] // it ends a command
+    pub(super) fn later(self, rest: impl AsyncFnOnce(&Door, &mut Replies) -> Outcome + 'static) -> Outcome {
+        *self.later = Some(Later::new(self.door, self.out.protocol, rest));
+        Ok(())
+    }
+
+    /// Lets the key's home carry a command out: at once, where that is this node.
+    #[inline]
+    pub(super) fn at_home(
+        self,
+        command: HomedCommand,
+        reply: impl FnOnce(&mut Replies, Answer) -> Outcome + 'static,
+    ) -> Outcome {
+        match self.state.answer_at_once(&command, self.now)? {
+            Some(answer) => reply(self.out, answer),
+            None => self.later(async move |door, out| reply(out, door.presence.at_home(command).await?)),
+        }
+    }
+
+    /// An edit whose answer is the reply.
+    pub(super) fn edit(self, key: &[u8], edit: Edit) -> Outcome {
+        self.at_home(HomedCommand::Edit { key: key.into(), edit }, Replies::put)
+    }
+}

@@ -1,0 +1,206 @@
+//! The clients that are connected: what others see of each, and the messages that wait for it.
+//!
+//! A publisher puts a message into a client's inbox under the lock of the state, already encoded. So an inbox is locked
+//! after the state, never before.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::Waker;
+
+use bytes::Bytes;
+use headcount_presence::door::{Listener, Passing, SHARD_PREFIX};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::Door;
+use super::output::Output;
+use super::replies::{Protocol, Replies};
+use super::users::DEFAULT_USER;
+
+#[derive(Debug, Default)]
+pub(super) struct Clients {
+    all: Mutex<BTreeMap<u64, Arc<Client>>>,
+    last_id: AtomicU64,
+}
+
+#[derive(Debug)]
+pub(super) struct Client {
+    pub(super) id: u64,
+    from: Option<SocketAddr>,
+    /// The address that it has called; `None` on a Unix socket.
+    pub(super) to: Option<SocketAddr>,
+    pub(super) since: Instant,
+    pub(super) about: Mutex<About>,
+    inbox: Mutex<Inbox>,
+    max_unread_bytes: usize,
+}
+
+/// What `CLIENT LIST` tells.
+#[derive(Debug, Clone)]
+pub(super) struct About {
+    pub(super) name: String,
+    pub(super) user: String,
+    pub(super) library: String,
+    pub(super) library_version: String,
+    /// To channels, patterns and shard channels.
+    pub(super) subscriptions: [usize; 3],
+    pub(super) is_blocked: bool,
+}
+
+#[derive(Debug, Default)]
+struct Inbox {
+    output: Output,
+    protocol: Protocol,
+    end: Option<End>,
+    waker: Option<Waker>,
+}
+
+/// Why the node ends a connection. A later variant overrules an earlier one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum End {
+    Parting,
+    Killed,
+    Slow,
+    /// The protocol has no other way to tell a subscriber that it has missed messages.
+    Missed,
+}
+
+/// A client's entry among the [`Clients`], which ends when it is dropped.
+pub(super) struct Entered {
+    pub(super) door: Arc<Door>,
+    pub(super) client: Arc<Client>,
+}
+
+impl Clients {
+    pub(super) fn next_id(&self) -> u64 {
+        self.last_id.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// How many have come since the start.
+    pub(super) fn total(&self) -> u64 {
+        self.last_id.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.all.lock().len()
+    }
+
+    pub(super) fn all(&self) -> Vec<Arc<Client>> {
+        self.all.lock().values().cloned().collect()
+    }
+}
+
+impl Client {
+    pub(super) fn new(id: u64, from: Option<SocketAddr>, to: Option<SocketAddr>, max_unread_bytes: usize) -> Self {
+        let (about, inbox) = Default::default();
+        Self { id, from, to, since: Instant::now(), about, inbox, max_unread_bytes }
+    }
+
+    pub(super) fn from(&self) -> String {
+        self.from.map_or_else(|| "unix:0".to_owned(), |from| from.to_string())
+    }
+
+    pub(super) fn protocol(&self) -> Protocol {
+        self.inbox.lock().protocol
+    }
+
+    pub(super) fn end(&self, end: End) {
+        let mut inbox = self.inbox.lock();
+        inbox.end = inbox.end.max(Some(end));
+        inbox.wake();
+    }
+
+    /// Moves its messages behind its replies, and lets later ones be encoded as those are.
+    pub(super) fn collect(&self, out: &mut Replies) {
+        let mut inbox = self.inbox.lock();
+        out.output.append(&mut inbox.output);
+        inbox.protocol = out.protocol;
+    }
+
+    /// As [`collect`](Self::collect). The next message wakes the connection, and so does its end.
+    pub(super) fn poll(&self, out: &mut Output, waker: &Waker) -> Option<End> {
+        let mut inbox = self.inbox.lock();
+        if !inbox.output.is_empty() {
+            if out.len() > self.max_unread_bytes {
+                return Some(End::Slow);
+            }
+            out.append(&mut inbox.output);
+        }
+        inbox.waker.get_or_insert_with(|| waker.clone());
+        inbox.end
+    }
+}
+
+impl Listener for Client {
+    fn hear(&self, message: &mut Passing<'_>) {
+        let mut inbox = self.inbox.lock();
+        if inbox.output.len() > self.max_unread_bytes {
+            inbox.end = inbox.end.max(Some(End::Slow));
+        } else {
+            let Passing { topic, pattern, payload, ref mut encoded } = *message;
+            let protocol = inbox.protocol;
+            inbox
+                .output
+                .share(encoded[protocol as usize].get_or_insert_with(|| encode(protocol, topic, pattern, payload)));
+        }
+        inbox.wake();
+    }
+
+    fn miss(&self) {
+        self.end(End::Missed);
+    }
+}
+
+impl Inbox {
+    fn wake(&mut self) {
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
+    }
+}
+
+fn encode(protocol: Protocol, topic: &[u8], pattern: Option<&[u8]>, payload: &[u8]) -> Bytes {
+    let mut out = Replies::new(protocol);
+    out.output.tail.reserve(96 + topic.len() + pattern.map_or(0, <[u8]>::len) + payload.len());
+    let written = match (pattern, topic.strip_prefix(SHARD_PREFIX)) {
+        (Some(pattern), _) => out.push(4).each([b"pmessage", pattern, topic, payload]),
+        (None, Some(channel)) => out.push(3).each([b"smessage", channel, payload]),
+        (None, None) => out.push(3).each([b"message", topic, payload]),
+    };
+    written.expect("no message is as long as a reply may be");
+    out.output.tail.into()
+}
+
+impl Default for About {
+    fn default() -> Self {
+        let (name, library, library_version, subscriptions) = Default::default();
+        Self { name, user: DEFAULT_USER.to_owned(), library, library_version, subscriptions, is_blocked: false }
+    }
+}
+
+impl Entered {
+    pub(super) fn new(door: &Arc<Door>, client: Client) -> Self {
+        let client = Arc::new(client);
+        door.clients.all.lock().insert(client.id, Arc::clone(&client));
+        door.node.resp.connections.fetch_add(1, Ordering::Relaxed);
+        Self { door: Arc::clone(door), client }
+    }
+}
+
+impl Deref for Entered {
+    type Target = Client;
+
+    fn deref(&self) -> &Client {
+        &self.client
+    }
+}
+
+impl Drop for Entered {
+    fn drop(&mut self) {
+        self.door.clients.all.lock().remove(&self.client.id);
+        self.door.node.resp.connections.fetch_sub(1, Ordering::Relaxed);
+    }
+}

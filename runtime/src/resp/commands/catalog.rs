@@ -1,0 +1,42 @@
+//! `COMMAND`: the table of commands, as clients and `redis-cli` ask for it.
+
+use super::table::COMMANDS;
+use super::words::Lower;
+use super::{Command, Keys, Run, Traits, find};
+use crate::resp::call::Args;
+use crate::resp::refusal::{Outcome, Refusal};
+use crate::resp::replies::{Replies, Reply, Status};
+use crate::resp::session::Session;
+
+pub(super) fn command(session: &mut Session, args: Args<'_>) -> Outcome {
+    let (out, all) = (&mut session.out, COMMANDS.iter());
+    let Some((what, rest)) = args.split_first() else { return out.array(all.len()).each(all) };
+    match (Lower::of(what).as_str(), rest) {
+        ("count", []) => out.put(all.len()),
+        ("list", []) => out.array(all.len()).each(all.map(|command| command.name)),
+        ("info", []) => out.array(all.len()).each(all),
+        ("info", names) => out.array(names.len()).each(names.iter().map(|name| find(name))),
+        // redis-cli then shows the help that it has built in.
+        _ => Err(Refusal::subcommand("COMMAND", what, "COUNT, LIST and INFO")),
+    }
+}
+
+impl Reply for &Command {
+    fn write(self, out: &mut Replies) -> Outcome {
+        let flags = [
+            ("readonly", matches!(self.run, Run::Read(_))),
+            ("write", matches!(self.run, Run::Write(_)) || self.is_homed(&[])),
+            ("homed", self.is_homed(&[])),
+            ("loading", self.is(Traits::WHILE_LOADING)),
+            ("no_auth", self.is(Traits::BEFORE_AUTH)),
+        ];
+        let flags: Vec<Status> = flags.into_iter().filter(|(_, is)| *is).map(|(flag, _)| Status(flag)).collect();
+        let Keys(keys) = self.keys;
+        out.array(10).flat([(self.name, i64::from(self.arity))])?;
+        out.set(flags.len()).each(flags)?;
+        out.each(keys.map(i64::from))?;
+        // Categories, tips, specifications of keys, and subcommands.
+        out.set(0).set(0).set(0).set(0);
+        Ok(())
+    }
+}

@@ -1,0 +1,27 @@
+//! `INCR`, `DECR`, `INCRBY`, `DECRBY`, `HINCRBY`: counted at the key's home, so that no two clients get the same sum.
+
+use headcount_presence::door::HomedCommand;
+use headcount_presence::integer::integer;
+
+use crate::resp::call::{Args, Write};
+use crate::resp::refusal::{Outcome, Refusal};
+use crate::resp::replies::Replies;
+
+pub(super) fn count(call: Write<'_>, args: Args<'_>) -> Outcome {
+    let command = command(call.name, args, None)?;
+    call.at_home(command, Replies::put)
+}
+
+/// What the home is asked for one of these commands, after which the key lives for `seconds`.
+#[inline]
+pub(in crate::resp) fn command(name: &str, args: Args<'_>, seconds: Option<i64>) -> Outcome<HomedCommand> {
+    let (field, by) = match name {
+        "incr" => (None, 1),
+        "decr" => (None, -1),
+        "incrby" => (None, integer(args[1])?),
+        "decrby" => (None, integer(args[1])?.checked_neg().ok_or("ERR decrement would overflow")?),
+        "hincrby" => (Some(args[1].into()), integer(args[2])?),
+        _ => return Err(Refusal::SYNTAX),
+    };
+    Ok(HomedCommand::Count { key: args[0].into(), field, by, seconds })
+}

@@ -1,0 +1,60 @@
+//! Commands on keys of any type. Those that name no key leave headcount's own keys out.
+
+use bytes::Bytes;
+use headcount_presence::Type;
+use headcount_presence::limits::SLICE_ROWS;
+
+use super::scan::fits;
+use super::words::Lower;
+use crate::resp::call::{Args, Read, Write};
+use crate::resp::refusal::{Outcome, Refusal};
+use crate::resp::replies::Status;
+use crate::resp::session::Session;
+
+pub(super) fn exists(call: Read<'_>, keys: Args<'_>) -> Outcome {
+    call.out.put(call.state.exists(keys, call.now)?)
+}
+
+pub(super) fn del(call: Write<'_>, keys: Args<'_>) -> Outcome {
+    call.out.put(call.state.replica.del(keys, call.now)?)
+}
+
+pub(super) fn type_of(call: Read<'_>, args: Args<'_>) -> Outcome {
+    call.out.put(Status(call.state.type_of(args[0], call.now).map_or("none", Type::name)))
+}
+
+pub(super) fn keys(call: Read<'_>, args: Args<'_>) -> Outcome {
+    call.door.limits.check_key(args[0])?;
+    let keys = call.state.keys(call.now).iter().map(|(key, _)| key);
+    call.out.put(keys.filter(|key| fits(args[0], key)).collect::<Vec<_>>())
+}
+
+pub(super) fn randomkey(call: Read<'_>, _: Args<'_>) -> Outcome {
+    call.out.put(call.state.keys(call.now).draw(call.rng).map(|(key, _)| key))
+}
+
+pub(super) fn dbsize(call: Read<'_>, _: Args<'_>) -> Outcome {
+    call.out.put(call.state.keys(call.now).len())
+}
+
+/// Removes the keys in slices: a node that stood still for all of them would be taken for dead.
+pub(super) fn flush(session: &mut Session, args: Args<'_>) -> Outcome {
+    if args.len() > 1 || args.iter().any(|mode| !matches!(Lower::of(mode).as_str(), "sync" | "async")) {
+        return Err(Refusal::SYNTAX);
+    }
+    session.wait_for(async |door, out| {
+        let mut cursor = 0;
+        loop {
+            cursor = door.node.shared.write_in_turn(|state, now| {
+                let (found, next) = state.keys(now).scan(cursor, SLICE_ROWS);
+                let keys: Vec<Bytes> = found.into_iter().map(|(key, _)| Bytes::copy_from_slice(key)).collect();
+                keys.iter().try_for_each(|key| state.replica.del(&[key], now).map(drop)).map(|()| next)
+            })?;
+            if cursor == 0 {
+                return out.put(());
+            }
+            tokio::task::yield_now().await;
+        }
+    });
+    Ok(())
+}

@@ -1,0 +1,117 @@
+//! The commands that a node answers. `table` names each with its arity and its function, `absent` what to use for the
+//! others, and `words` reads arguments. Every other file is a family of commands.
+//!
+//! A new command is a function in its family, a row in `table`, a word in `docs/redis-protocol.md`, and a line in
+//! `runtime/tests/differential/door/lines.rs`.
+
+// The table gives all functions one signature, and `()` is the reply OK.
+#![allow(clippy::needless_pass_by_value, clippy::unnecessary_wraps, clippy::unit_arg)]
+
+mod absent;
+mod catalog;
+mod client;
+mod connection;
+pub(super) mod counters;
+mod expiry;
+mod hashes;
+mod keys;
+mod lists;
+mod pops;
+mod ranges;
+mod scan;
+mod scores;
+mod sentinel;
+mod server;
+mod sets;
+mod strings;
+mod table;
+mod topics;
+mod words;
+
+use std::sync::LazyLock;
+
+pub(super) use self::absent::absent;
+pub(super) use self::table::COMMANDS;
+use super::call::{Args, Read, Write};
+use super::refusal::Outcome;
+use super::session::Session;
+
+pub(super) struct Command {
+    /// In lower case: letters, 16 at most.
+    pub(super) name: &'static str,
+    /// As Redis has it: the number of words with the name, or below zero the least number.
+    arity: i8,
+    keys: Keys,
+    traits: Traits,
+    /// Whether the key's home answers it.
+    homed: fn(Args<'_>) -> bool,
+    pub(super) run: Run,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Run {
+    /// Under the lock that readers share.
+    Read(fn(Read<'_>, Args<'_>) -> Outcome),
+    /// Under the lock. It leaves something for later only if it is homed.
+    Write(fn(Write<'_>, Args<'_>) -> Outcome),
+    /// It never takes the lock, so it may also run while a transaction holds that.
+    Local(fn(&mut Session, Args<'_>) -> Outcome),
+    /// It takes the lock itself, or waits.
+    Alone(fn(&mut Session, Args<'_>) -> Outcome),
+}
+
+/// Which words are keys, as `COMMAND` tells it: the first, the last and the step.
+#[derive(Clone, Copy)]
+struct Keys([i8; 3]);
+
+#[derive(Clone, Copy)]
+pub(super) struct Traits(u8);
+
+impl Traits {
+    pub(super) const BEFORE_AUTH: Self = Self(1);
+    pub(super) const WHILE_SUBSCRIBED: Self = Self(2);
+    pub(super) const WHILE_LOADING: Self = Self(4);
+    /// Inside `MULTI` it runs at once.
+    pub(super) const UNQUEUED: Self = Self(8);
+    /// It reads the order of its key.
+    pub(super) const ORDERED: Self = Self(16);
+}
+
+impl Command {
+    #[inline]
+    pub(super) fn takes(&self, args: Args<'_>) -> bool {
+        let (words, arity) = (args.len() + 1, usize::from(self.arity.unsigned_abs()));
+        words == arity || self.arity < 0 && words > arity
+    }
+
+    #[inline]
+    pub(super) fn is(&self, traits: Traits) -> bool {
+        self.traits.0 & traits.0 != 0
+    }
+
+    #[inline]
+    pub(super) fn is_named(&self, name: &[u8]) -> bool {
+        self.name.as_bytes().eq_ignore_ascii_case(name)
+    }
+
+    pub(super) fn is_homed(&self, args: Args<'_>) -> bool {
+        (self.homed)(args)
+    }
+}
+
+/// The command of a name in any case.
+#[inline]
+pub(super) fn find(name: &[u8]) -> Option<&'static Command> {
+    static BY_NAME: LazyLock<Vec<(u128, &Command)>> = LazyLock::new(|| {
+        let mut all: Vec<_> = COMMANDS.iter().map(|command| (packed(command.name.as_bytes()), command)).collect();
+        all.sort_unstable_by_key(|(name, _)| *name);
+        all
+    });
+    let sought = (name.len() <= size_of::<u128>()).then(|| packed(name))?;
+    BY_NAME.binary_search_by_key(&sought, |(name, _)| *name).ok().map(|at| BY_NAME[at].1)
+}
+
+/// A name as one number. The bit makes a capital small, and makes a letter of no other byte.
+fn packed(name: &[u8]) -> u128 {
+    name.iter().fold(0, |packed, byte| packed << 8 | u128::from(byte | 0x20))
+}

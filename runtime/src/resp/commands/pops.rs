@@ -1,0 +1,199 @@
+//! Pops of lists, sets and sorted sets. The key's home gives each element to one client.
+//!
+//! A pop with a count is so many pops, so another client may take elements between them.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use headcount_presence::door::{Answer, Blob, Edit, End, HomedCommand, Only};
+use headcount_presence::{Error, Presence as _, TryAgain};
+use rand::RngExt as _;
+use tokio::time::Instant;
+
+use super::words::{Lower, at_least, float};
+use crate::resp::Door;
+use crate::resp::call::{Args, Write};
+use crate::resp::refusal::{Outcome, Refusal};
+use crate::resp::replies::{NoArray, Replies, Score};
+use crate::resp::session::Session;
+use crate::site::Backoff;
+
+/// Pops of one command that are on their way at once.
+const TOGETHER: usize = 64;
+
+/// A timeout beyond this is for ever: no timer holds much more.
+const LONGEST_WAIT: Duration = Duration::from_hours(24 * 365);
+
+const NOT_POSITIVE: &str = "ERR value is out of range, must be positive";
+
+pub(super) fn pop(call: Write<'_>, args: Args<'_>, end: End) -> Outcome {
+    let command = of_list(args[0], end);
+    let count = match args {
+        [_] => return call.at_home(command, Replies::put),
+        [_, count] => at_least(0, count, NOT_POSITIVE)?,
+        _ => return Err(Refusal::arity(call.name)),
+    };
+    let is_there = count == 0 && call.state.llen(args[0], call.now)? > 0;
+    call.later(async move |door, out| {
+        let popped = several(door, count, || command.clone()).await?;
+        if popped.is_empty() && !is_there { out.put(NoArray) } else { out.put(popped) }
+    })
+}
+
+pub(super) fn spop(call: Write<'_>, args: Args<'_>) -> Outcome {
+    let (key, mut seed): (Blob, u64) = (args[0].into(), call.rng.random());
+    let mut command = move || {
+        seed = seed.wrapping_add(1);
+        HomedCommand::Edit { key: key.clone(), edit: Edit::TakeMember { seed } }
+    };
+    let count = match args {
+        [_] => return call.at_home(command(), Replies::put),
+        [_, count] => at_least(0, count, NOT_POSITIVE)?,
+        _ => return Err(Refusal::SYNTAX),
+    };
+    call.state.scard(args[0], call.now)?;
+    call.later(async move |door, out| {
+        let popped = several(door, count, command).await?;
+        out.set(popped.len()).each(popped)
+    })
+}
+
+pub(super) fn lmpop(call: Write<'_>, args: Args<'_>) -> Outcome {
+    let (keys, end, count) = of_several_lists(args)?;
+    call.later(async move |door, out| {
+        for key in keys {
+            let popped = several(door, count, || of_list(&key, end)).await?;
+            if !popped.is_empty() {
+                return out.put((key, popped));
+            }
+        }
+        out.put(NoArray)
+    })
+}
+
+pub(super) fn blocking(session: &mut Session, args: Args<'_>, end: End) -> Outcome {
+    let (keys, timeout) = args.split_at(args.len() - 1);
+    block(session, owned(keys), end, wait_of(timeout[0])?, None);
+    Ok(())
+}
+
+pub(super) fn blmpop(session: &mut Session, args: Args<'_>) -> Outcome {
+    let (keys, end, count) = of_several_lists(&args[1..])?;
+    block(session, keys, end, wait_of(args[0])?, Some(count));
+    Ok(())
+}
+
+fn block(session: &mut Session, keys: Vec<Bytes>, end: End, timeout: Duration, count: Option<usize>) {
+    session.client.about.lock().is_blocked = true;
+    let later = session.wait_for(async move |door, out| {
+        let popped = match end {
+            End::Left => door.presence.blpop(keys, timeout).await?,
+            End::Right => door.presence.brpop(keys, timeout).await?,
+        };
+        let Some((key, first)) = popped else { return out.put(NoArray) };
+        let Some(count) = count else { return out.put((key, first)) };
+        // The client must get the first, whatever becomes of the others.
+        let mut popped = several(door, count - 1, || of_list(&key, end)).await.unwrap_or_default();
+        popped.insert(0, (*first).into());
+        out.put((key, popped))
+    });
+    later.blocks = true;
+}
+
+/// The home does not keep the order. So this node names the member, and the home gives it if its score is still that.
+pub(super) fn zpop(call: Write<'_>, args: Args<'_>, is_highest: bool) -> Outcome {
+    let count = match args {
+        [_] => None,
+        [_, count] => Some(at_least(0, count, NOT_POSITIVE)?),
+        _ => return Err(Refusal::SYNTAX),
+    };
+    call.state.hlen(args[0], call.now)?;
+    let key = Blob::from(args[0]);
+    call.later(async move |door, out| {
+        let mut popped = Vec::new();
+        while popped.len() < count.unwrap_or(1) {
+            match take_outermost(door, &key, is_highest).await {
+                Ok(Some(member)) => popped.push(member),
+                Err(refusal) if popped.is_empty() => return Err(refusal),
+                Ok(None) | Err(_) => break,
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+        if count.is_some() { out.pairs(popped.into_iter()) } else { out.array(2 * popped.len()).flat(popped) }
+    })
+}
+
+async fn take_outermost(door: &Door, key: &Blob, is_highest: bool) -> Outcome<Option<(Bytes, Score)>> {
+    let (deadline, mut backoff) = (Instant::now() + door.limits.home_wait, Backoff::default());
+    while Instant::now() < deadline {
+        let outermost = door.node.shared.read(|state, now| {
+            door.orders
+                .read(state, key, now, |order| order.upwards(if is_highest { order.len().checked_sub(1)? } else { 0 }))
+        });
+        let Some((score, member)) = outermost? else { return Ok(None) };
+        let only = Only::if_equal(score.to_string().as_bytes());
+        let edit = Edit::SetField { field: (*member).into(), value: None, only: only.clone() };
+        let former = door.presence.at_home(HomedCommand::Edit { key: key.clone(), edit }).await?;
+        if only.admits(former.value().map(|former| &**former)) {
+            return Ok(Some((member, Score(score))));
+        }
+        backoff.wait().await;
+    }
+    Err(Error::TryAgain(TryAgain::Overloaded).into())
+}
+
+/// Pops until there are so many, or no more. An error counts only while nothing is popped: no element may get lost.
+async fn several(door: &Door, count: usize, mut pop: impl FnMut() -> HomedCommand) -> Outcome<Vec<Blob>> {
+    let (mut popped, mut asked) = (Vec::new(), 0);
+    while popped.len() == asked && asked < count {
+        let more = (count - asked).min(TOGETHER).min(4 * asked + 1);
+        asked += more;
+        let answers = join_all((0..more).map(|_| door.presence.at_home(pop()))).await;
+        popped.extend(answers.iter().flatten().filter_map(Answer::value).cloned());
+        if popped.is_empty() {
+            answers.into_iter().try_for_each(|answer| answer.map(drop))?;
+        }
+        tokio::task::coop::consume_budget().await;
+    }
+    Ok(popped)
+}
+
+fn of_list(key: &[u8], end: End) -> HomedCommand {
+    HomedCommand::Pop { end, key: key.into(), wait: None }
+}
+
+/// `numkeys key.. LEFT|RIGHT [COUNT count]`
+fn of_several_lists(args: Args<'_>) -> Outcome<(Vec<Bytes>, End, usize)> {
+    let keys = at_least(1, args[0], "ERR numkeys should be greater than 0")?;
+    let Some((keys, [end, rest @ ..])) = args[1..].split_at_checked(keys) else { return Err(Refusal::SYNTAX) };
+    let end = match Lower::of(end).as_str() {
+        "left" => End::Left,
+        "right" => End::Right,
+        _ => return Err(Refusal::SYNTAX),
+    };
+    let count = match rest {
+        [] => 1,
+        [option, count] if option.eq_ignore_ascii_case(b"count") => {
+            at_least(1, count, "ERR count should be greater than 0")?
+        }
+        _ => return Err(Refusal::SYNTAX),
+    };
+    Ok((owned(keys), end, count))
+}
+
+fn owned(keys: Args<'_>) -> Vec<Bytes> {
+    keys.iter().map(|key| Bytes::copy_from_slice(key)).collect()
+}
+
+/// Seconds to wait. Zero is for ever.
+fn wait_of(word: &[u8]) -> Outcome<Duration> {
+    let ms = (float(word).ok_or("ERR timeout is not a float or out of range")? * 1000.0).ceil();
+    if ms < 0.0 {
+        return Err("ERR timeout is negative".into());
+    }
+    if ms >= i64::MAX as f64 {
+        return Err("ERR timeout is out of range".into());
+    }
+    Ok(Some(Duration::from_millis(ms as u64)).filter(|wait| *wait <= LONGEST_WAIT).unwrap_or_default())
+}

@@ -1,0 +1,62 @@
+//! `PUBLISH`, `SUBSCRIBE`, `PUBSUB` and their kin. Every count and every list is of the whole cluster.
+
+use std::sync::Arc;
+
+use headcount_presence::door::SHARD_PREFIX;
+use headcount_presence::pubsub::Kind;
+
+use super::scan::fits;
+use super::words::{Lower, check_count};
+use crate::resp::call::{Args, Read, Write};
+use crate::resp::refusal::{Outcome, Refusal};
+use crate::resp::session::Session;
+use crate::resp::subscriptions::Sort;
+
+pub(super) fn publish(call: Write<'_>, args: Args<'_>, sort: Sort) -> Outcome {
+    sort.check(args[0])?;
+    call.out.put(call.state.publish(&sort.topic(args[0]), args[1])?)
+}
+
+pub(super) fn subscribe(session: &mut Session, names: Args<'_>, sort: Sort) -> Outcome {
+    // A client that reconnects names all its channels at once, so the limit is that of the subscriptions.
+    check_count(names, session.door.limits.max_arguments.max(session.door.limits.max_subscriptions))?;
+    let version = session.subscriptions.add(sort, names, &mut session.out)?;
+    let door = Arc::clone(&session.door);
+    session.unconfirmed = Some(Box::pin(async move {
+        // Clients do not repeat a SUBSCRIBE that is refused, so it waits for a node that is loading.
+        if door.node.ready().await.is_ok() {
+            door.node.shared.wait_until(door.limits.subscribe_wait, |state| state.interest_noted() >= version).await;
+        }
+    }));
+    Ok(())
+}
+
+pub(super) fn unsubscribe(session: &mut Session, names: Args<'_>, sort: Sort) -> Outcome {
+    session.subscriptions.remove(sort, names, &mut session.out);
+    Ok(())
+}
+
+pub(super) fn pubsub(call: Read<'_>, args: Args<'_>) -> Outcome {
+    match (Lower::of(args[0]).as_str(), &args[1..]) {
+        ("channels", pattern @ ([] | [_])) => channels(call, pattern, Sort::Channel),
+        ("shardchannels", pattern @ ([] | [_])) => channels(call, pattern, Sort::Shard),
+        ("numsub", names) => numsub(call, names, Sort::Channel),
+        ("shardnumsub", names) => numsub(call, names, Sort::Shard),
+        ("numpat", []) => call.out.put(call.state.subscribed(Kind::Pattern, |_| true).len()),
+        _ => Err(Refusal::subcommand("PUBSUB", args[0], "CHANNELS, NUMSUB, NUMPAT, SHARDCHANNELS and SHARDNUMSUB")),
+    }
+}
+
+fn channels(call: Read<'_>, pattern: Args<'_>, sort: Sort) -> Outcome {
+    let pattern = pattern.first().copied().unwrap_or(b"*");
+    call.door.limits.check_topic_bytes(pattern)?;
+    let prefix = sort.topic(b"").len();
+    let is_listed =
+        |topic: &[u8]| topic.starts_with(SHARD_PREFIX) == (sort == Sort::Shard) && fits(pattern, &topic[prefix..]);
+    let topics = call.state.subscribed(Kind::Topic, is_listed);
+    call.out.array(topics.len()).each(topics.into_iter().map(|topic| &topic[prefix..]))
+}
+
+fn numsub(call: Read<'_>, names: Args<'_>, sort: Sort) -> Outcome {
+    call.out.array(2 * names.len()).flat(names.iter().map(|name| (*name, call.state.subscribers(&sort.topic(name)))))
+}

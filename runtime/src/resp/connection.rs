@@ -1,0 +1,199 @@
+//! Moves the bytes of one client: reads all there is, lets its session work, and writes once.
+//!
+//! Many clients send a whole pipeline before they read, so a connection goes on reading while its replies wait. Beyond
+//! `resp.max_unread_bytes` it carries nothing more out until the client reads.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use tokio::time::{Instant, Sleep, sleep_until, timeout};
+use tokio_util::io::poll_read_buf;
+
+use super::PATIENCE;
+use super::clients::{End, Entered};
+use super::output::LARGE_BYTES;
+use super::requests::Requests;
+use super::session::Session;
+
+/// Rounds of reading, working and writing after which other connections get their turn.
+const ROUNDS: usize = 4;
+
+/// How long the last replies may take to reach a client that goes on sending.
+const LINGER: Duration = Duration::from_secs(1);
+
+pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
+
+struct Connection<'a> {
+    stream: &'a mut Box<dyn Stream>,
+    requests: Requests,
+    session: Session,
+    /// False once the client has sent all, or the node leaves.
+    is_reading: bool,
+    /// Whether the last parse has found no whole request, and nothing has come since.
+    is_hungry: bool,
+    /// TLS keeps what the socket has not taken.
+    needs_flush: bool,
+    /// When a command was last carried out, or the client last took bytes.
+    active: Instant,
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+/// Why a connection ends before all is answered.
+enum Cut {
+    /// It broke, or an operator has asked for it.
+    Quietly,
+    /// What the client has done, for the log.
+    Because(&'static str),
+}
+
+impl From<io::Error> for Cut {
+    fn from(_: io::Error) -> Self {
+        Self::Quietly
+    }
+}
+
+/// Serves a client until either side ends the connection.
+pub(super) async fn serve(mut stream: Box<dyn Stream>, entered: Entered) {
+    let mut connection = Connection {
+        stream: &mut stream,
+        requests: Requests::default(),
+        session: Session::new(&entered),
+        is_reading: true,
+        is_hungry: true,
+        needs_flush: false,
+        active: Instant::now(),
+        timer: None,
+    };
+    let ended = poll_fn(|context| connection.poll(context)).await;
+    drop(connection);
+    match ended {
+        Ok(()) => drop(entered),
+        Err(Cut::Quietly) => return,
+        Err(Cut::Because(why)) => return entered.door.note_dropped(&entered.from(), why),
+    }
+    // Closing a socket with unread bytes resets it, and the client might lose the last replies.
+    let linger = async {
+        stream.shutdown().await?;
+        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+    };
+    let _ = timeout(LINGER, linger).await;
+}
+
+impl Connection<'_> {
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Cut>> {
+        for _ in 0..ROUNDS {
+            self.collect(context)?;
+            let has_read = self.read(context)?;
+            let has_worked = self.work() | self.session.poll_waits(context);
+            if has_worked | self.write(context)? {
+                self.active = Instant::now();
+            } else if self.is_done() {
+                return Poll::Ready(Ok(()));
+            } else if !has_read {
+                return self.poll_deadline(context);
+            }
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    fn collect(&mut self, context: &Context<'_>) -> Result<(), Cut> {
+        match self.session.client.poll(&mut self.session.out.output, context.waker()) {
+            None => {}
+            Some(End::Parting) => self.is_reading = false,
+            Some(End::Killed) => return Err(Cut::Quietly),
+            Some(End::Slow) => return Err(Cut::Because("read its messages too slowly (resp.max_unread_bytes)")),
+            Some(End::Missed) => return Err(Cut::Because("missed messages that another node had no room for")),
+        }
+        if !self.is_reading {
+            self.session.abandon_blocked();
+        }
+        Ok(())
+    }
+
+    fn read(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
+        let is_held_up = self.session.is_clogged() || self.session.is_blocked();
+        let most = if is_held_up { self.session.bounds().bytes } else { LARGE_BYTES };
+        if !self.is_reading || self.session.is_over || !self.is_hungry && self.requests.backlog() >= most {
+            return Ok(false);
+        }
+        let Poll::Ready(read) = poll_read_buf(Pin::new(&mut *self.stream), context, self.requests.room())? else {
+            return Ok(false);
+        };
+        self.is_reading = read > 0;
+        self.is_hungry = false;
+        Ok(true)
+    }
+
+    fn work(&mut self) -> bool {
+        if self.is_hungry || !self.session.may_work() {
+            return false;
+        }
+        let has_worked = self.session.work(&mut self.requests);
+        self.is_hungry = !has_worked || !self.requests.has_whole() && self.requests.backlog() == 0;
+        has_worked
+    }
+
+    fn write(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
+        let has_more = !self.is_hungry && self.session.may_work() && self.session.out.output.len() < LARGE_BYTES;
+        if has_more || self.session.is_unconfirmed() {
+            return Ok(false);
+        }
+        let (output, mut has_written) = (&mut self.session.out.output, false);
+        while !output.is_empty()
+            && let Poll::Ready(sent) = Pin::new(&mut *self.stream).poll_write(context, output.front())?
+        {
+            if sent == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+            output.advance(sent);
+            has_written = true;
+        }
+        if has_written || self.needs_flush {
+            self.needs_flush = Pin::new(&mut *self.stream).poll_flush(context)?.is_pending();
+        }
+        Ok(has_written)
+    }
+
+    fn is_ending(&self) -> bool {
+        (self.session.is_over || !self.is_reading && self.is_hungry) && !self.session.is_waiting()
+    }
+
+    fn is_done(&self) -> bool {
+        self.is_ending() && self.session.out.output.is_empty() && !self.needs_flush
+    }
+
+    /// When the connection ends unless something happens, and why.
+    fn deadline(&self) -> Option<(Instant, Cut)> {
+        let (session, idle) = (&self.session, self.session.door.settings.idle_timeout);
+        if !session.is_admitted {
+            return Some((session.client.since + PATIENCE, Cut::Because("did not log in within 10 s")));
+        }
+        if session.is_clogged() || self.is_ending() {
+            return Some((self.active + PATIENCE, Cut::Because("did not read its replies (resp.max_unread_bytes)")));
+        }
+        let may_idle = idle.is_zero() || session.is_waiting() || !session.subscriptions.is_empty();
+        (!may_idle).then(|| (self.active + idle, Cut::Quietly))
+    }
+
+    /// The timer is not moved with each command: when it fires too early, it is set again.
+    fn poll_deadline(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Cut>> {
+        let Some((deadline, cut)) = self.deadline() else { return Poll::Pending };
+        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
+        if timer.deadline() > deadline || timer.is_elapsed() && timer.deadline() < deadline {
+            timer.as_mut().reset(deadline);
+        }
+        ready!(timer.as_mut().poll(context));
+        if timer.deadline() < deadline {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        Poll::Ready(Err(cut))
+    }
+}

@@ -1,0 +1,76 @@
+//! Bytes that wait for a client. Small pieces are copied together, and large ones are shared.
+
+use std::collections::VecDeque;
+
+use bytes::{Buf as _, Bytes};
+
+/// From here on a piece is shared, and a buffer is not kept once it is empty.
+pub(super) const LARGE_BYTES: usize = 64 * 1024;
+
+#[derive(Debug, Default)]
+pub(super) struct Output {
+    chunks: VecDeque<Bytes>,
+    chunk_bytes: usize,
+    /// What follows the chunks, and is still being written.
+    pub(super) tail: Vec<u8>,
+}
+
+impl Output {
+    pub(super) fn len(&self) -> usize {
+        self.chunk_bytes + self.tail.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    pub(super) fn share(&mut self, piece: &Bytes) {
+        if piece.len() < LARGE_BYTES {
+            return self.tail.extend_from_slice(piece);
+        }
+        self.seal();
+        self.chunk_bytes += piece.len();
+        self.chunks.push_back(piece.clone());
+    }
+
+    /// Takes all that the other has.
+    pub(super) fn append(&mut self, other: &mut Self) {
+        if self.is_empty() {
+            return std::mem::swap(self, other);
+        }
+        other.chunks.drain(..).for_each(|chunk| self.share(&chunk));
+        other.chunk_bytes = 0;
+        self.tail.extend_from_slice(&other.tail);
+        other.clear_tail();
+    }
+
+    /// What is to be sent next.
+    pub(super) fn front(&self) -> &[u8] {
+        self.chunks.front().map_or(&self.tail, |chunk| chunk)
+    }
+
+    /// So much of the [front](Self::front) was sent.
+    pub(super) fn advance(&mut self, sent: usize) {
+        if self.chunks.is_empty() && sent < self.tail.len() {
+            self.seal();
+        }
+        let Some(chunk) = self.chunks.front_mut() else { return self.clear_tail() };
+        chunk.advance(sent);
+        self.chunk_bytes -= sent;
+        self.chunks.pop_front_if(|chunk| chunk.is_empty());
+    }
+
+    fn seal(&mut self) {
+        if !self.tail.is_empty() {
+            self.chunk_bytes += self.tail.len();
+            self.chunks.push_back(std::mem::take(&mut self.tail).into());
+        }
+    }
+
+    fn clear_tail(&mut self) {
+        self.tail.clear();
+        if self.tail.capacity() > 2 * LARGE_BYTES {
+            self.tail = Vec::new();
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! Errors as clients get them: a code such as `ERR`, and words.
+
+use std::borrow::Cow;
+
+use headcount_presence::Error;
+
+/// What a command comes to. Its reply is in the [`Replies`](super::replies::Replies).
+pub(super) type Outcome<T = ()> = Result<T, Refusal>;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Refusal(pub(super) Cow<'static, str>);
+
+impl Refusal {
+    pub(super) const SYNTAX: Self = Self(Cow::Borrowed("ERR syntax error"));
+
+    pub(super) fn arity(command: &str) -> Self {
+        Error::WrongArity { command: command.to_owned() }.into()
+    }
+
+    pub(super) fn subcommand(command: &str, given: &[u8], known: &str) -> Self {
+        let given = shown(given);
+        format!("ERR unknown subcommand or wrong number of arguments for '{given}'. headcount has {command} {known}")
+            .into()
+    }
+}
+
+impl From<Error> for Refusal {
+    fn from(error: Error) -> Self {
+        error.to_string().into()
+    }
+}
+
+impl From<String> for Refusal {
+    fn from(words: String) -> Self {
+        Self(words.into())
+    }
+}
+
+impl From<&'static str> for Refusal {
+    fn from(words: &'static str) -> Self {
+        Self(words.into())
+    }
+}
+
+/// The beginning of a client's word, for an error's text.
+pub(super) fn shown(word: &[u8]) -> Cow<'_, str> {
+    String::from_utf8_lossy(&word[..word.len().min(128)])
+}

@@ -1,0 +1,273 @@
+//! What one client may do now, and the carrying out of its requests in their order.
+//!
+//! A session has no socket. Commands on data that follow each other run under one hold of the lock, up to the first
+//! that has to wait for another node.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
+
+use futures::future::LocalBoxFuture;
+use headcount_cluster::WallMs;
+use headcount_presence::core::State;
+use rand::rngs::SmallRng;
+
+use super::Door;
+use super::call::{Args, Call, Later};
+use super::clients::{Client, Entered};
+use super::commands::{self, Command, Run, Traits};
+use super::output::LARGE_BYTES;
+use super::refusal::{Outcome, Refusal};
+use super::replies::Replies;
+use super::requests::{Bounds, Requests};
+use super::subscriptions::Subscriptions;
+use super::transaction::{self, Transaction};
+
+/// Commands under one hold of the lock.
+const SLICE: usize = 256;
+
+/// What is taken of a client that has not logged in. Its next request is parsed only after `AUTH` has been answered.
+const OF_STRANGERS: Bounds = Bounds { requests: 1, words: 10, bytes: 16 * 1024, name: "before AUTH" };
+
+pub(super) struct Session {
+    pub(super) door: Arc<Door>,
+    pub(super) client: Arc<Client>,
+    pub(super) out: Replies,
+    pub(super) is_admitted: bool,
+    /// Whether it takes no further request.
+    pub(super) is_over: bool,
+    pub(super) transaction: Option<Transaction>,
+    pub(super) subscriptions: Subscriptions,
+    pub(super) later: Option<Later>,
+    /// Holds the output back until all nodes know of the client's subscriptions.
+    pub(super) unconfirmed: Option<LocalBoxFuture<'static, ()>>,
+    is_node_ready: bool,
+    rng: SmallRng,
+}
+
+impl Session {
+    pub(super) fn new(Entered { door, client }: &Entered) -> Self {
+        Self {
+            door: Arc::clone(door),
+            client: Arc::clone(client),
+            out: Replies::default(),
+            is_admitted: door.users.is_open(),
+            is_over: false,
+            transaction: None,
+            subscriptions: Subscriptions::new(door, client),
+            later: None,
+            unconfirmed: None,
+            is_node_ready: false,
+            rng: rand::make_rng(),
+        }
+    }
+
+    pub(super) fn bounds(&self) -> Bounds {
+        let limits = &self.door.limits;
+        // Room for names and lengths, so that a command just beyond a limit gets that limit's error.
+        let bytes = limits.max_message_bytes.max(limits.max_command_bytes) + 16 * 1024 * 1024;
+        let of_users = Bounds { requests: SLICE, words: 1 << 20, bytes, name: "in one command" };
+        if self.is_admitted { of_users } else { OF_STRANGERS }
+    }
+
+    /// Whether so much waits for the client that it has to read first.
+    pub(super) fn is_clogged(&self) -> bool {
+        self.out.output.len() > if self.is_admitted { self.door.settings.max_unread_bytes } else { LARGE_BYTES }
+    }
+
+    pub(super) fn is_blocked(&self) -> bool {
+        self.later.as_ref().is_some_and(|later| later.blocks)
+    }
+
+    pub(super) fn is_unconfirmed(&self) -> bool {
+        self.unconfirmed.is_some()
+    }
+
+    pub(super) fn is_waiting(&self) -> bool {
+        self.later.is_some() || self.is_unconfirmed()
+    }
+
+    pub(super) fn may_work(&self) -> bool {
+        self.may_go_on() && !self.is_unconfirmed()
+    }
+
+    fn may_go_on(&self) -> bool {
+        !self.is_over && self.later.is_none() && !self.is_clogged()
+    }
+
+    /// Ends the session if a pop blocks it. An element that is on its way goes back to its list.
+    pub(super) fn abandon_blocked(&mut self) {
+        self.is_over |= self.later.take_if(|later| later.blocks).is_some();
+    }
+
+    /// Lets what waits for other nodes go on. Returns whether anything has ended.
+    pub(super) fn poll_waits(&mut self, context: &mut Context<'_>) -> bool {
+        let is_confirmed = self.unconfirmed.take_if(|wait| wait.as_mut().poll(context).is_ready()).is_some();
+        let Some(later) = &mut self.later else { return is_confirmed };
+        let Poll::Ready(mut reply) = later.reply.as_mut().poll(context) else { return is_confirmed };
+        if later.is_in_array {
+            self.out.array(1);
+        }
+        if later.blocks {
+            self.client.about.lock().is_blocked = false;
+        }
+        self.out.output.append(&mut reply.output);
+        self.later = None;
+        true
+    }
+
+    /// Carries out up to a slice of requests. Returns whether there was any.
+    pub(super) fn work(&mut self, requests: &mut Requests) -> bool {
+        if let Err(malformed) = requests.parse(self.bounds()) {
+            self.door.note_dropped(&self.client.from(), &format!("got {}", malformed.0));
+            self.out.error(&malformed);
+            self.is_over = true;
+            return true;
+        }
+        let mut done = 0;
+        while self.may_go_on() && requests.has_whole() {
+            done += self.work_on_next(requests);
+        }
+        self.door.node.resp.commands.fetch_add(done, Ordering::Relaxed);
+        done > 0
+    }
+
+    /// Carries out the next request, and those that can share its hold of the lock. Returns how many.
+    fn work_on_next(&mut self, requests: &mut Requests) -> u64 {
+        let Some(words) = requests.front() else { return 0 };
+        let (args, mark) = (&words[1..], self.out.mark());
+        let outcome = match self.admit(words[0], args) {
+            Err(refusal) => {
+                self.transaction.iter_mut().for_each(Transaction::spoil);
+                Err(refusal)
+            }
+            Ok(command) if self.transaction.is_some() && !command.is(Traits::UNQUEUED) => {
+                transaction::queue(self, command, args)
+            }
+            Ok(Command { run: Run::Local(run) | Run::Alone(run), .. }) => run(self, args),
+            Ok(command) => {
+                self.prepare(command, args);
+                drop(words);
+                return self.work_on_slice(command, requests);
+            }
+        };
+        self.out.settle(mark, outcome);
+        drop(words);
+        requests.pop();
+        1
+    }
+
+    fn admit(&mut self, name: &[u8], args: Args<'_>) -> Outcome<&'static Command> {
+        let Some(command) = commands::find(name) else {
+            // A web page can make a browser send HTTP here, with commands in its body.
+            self.is_over = name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:");
+            return Err(commands::absent(name, args));
+        };
+        if !command.takes(args) {
+            return Err(Refusal::arity(command.name));
+        }
+        if !self.is_admitted && !command.is(Traits::BEFORE_AUTH) {
+            return Err("NOAUTH Authentication required.".into());
+        }
+        if self.is_only_listening() && !command.is(Traits::WHILE_SUBSCRIBED) {
+            let allowed = "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context";
+            return Err(format!("ERR Can't execute '{}': {allowed}", command.name).into());
+        }
+        self.is_node_ready = self.is_node_ready || self.door.node.is_ready();
+        if !self.is_node_ready && !command.is(Traits::WHILE_LOADING) {
+            // Some clients know the error by these first words.
+            return Err(
+                "LOADING Redis is loading the dataset in memory: this node has not joined its cluster yet".into()
+            );
+        }
+        Ok(command)
+    }
+
+    /// Whether the client could not tell a reply from a message.
+    pub(super) fn is_only_listening(&self) -> bool {
+        !self.out.is_resp3() && !self.subscriptions.is_empty()
+    }
+
+    /// Does what a command needs done before the lock is taken.
+    pub(super) fn prepare(&self, command: &Command, args: Args<'_>) {
+        if command.is(Traits::ORDERED) {
+            self.door.orders.keep(&self.door.presence, args[0]);
+        }
+    }
+
+    /// Readers share the lock, so a slice that begins with a read ends before the first write.
+    fn work_on_slice(&mut self, first: &'static Command, requests: &mut Requests) -> u64 {
+        let shared = Arc::clone(&self.door.node.shared);
+        if let Run::Read(_) = first.run {
+            let is_read = |command: &Command| matches!(command.run, Run::Read(_));
+            return shared.read(|state, now| {
+                self.run_all(first, requests, is_read, |session, command, args| session.read(command, args, state, now))
+            });
+        }
+        let is_on_data = |command: &Command| matches!(command.run, Run::Read(_) | Run::Write(_));
+        shared.write_and_send(|state, now| {
+            self.run_all(first, requests, is_on_data, |session, command, args| {
+                session.run(command, args, state, now);
+                // A blocked pop gets an element before the next command can take it.
+                state.settle(now);
+            })
+        })
+    }
+
+    #[inline]
+    fn run_all(
+        &mut self,
+        mut command: &'static Command,
+        requests: &mut Requests,
+        fits: impl Fn(&Command) -> bool,
+        mut run: impl FnMut(&mut Self, &Command, Args<'_>),
+    ) -> u64 {
+        let mut done = 0;
+        loop {
+            let Some(words) = requests.front() else { break };
+            if done > 0 {
+                let is_plain = |next: &&Command| fits(next) && next.takes(&words[1..]) && !next.is(Traits::ORDERED);
+                let next = if command.is_named(words[0]) { Some(command) } else { commands::find(words[0]) };
+                let Some(next) = next.filter(is_plain).filter(|_| self.may_go_on()) else { break };
+                command = next;
+            }
+            run(self, command, &words[1..]);
+            drop(words);
+            requests.pop();
+            done += 1;
+        }
+        done
+    }
+
+    /// Runs a command while the lock is held.
+    #[inline]
+    pub(super) fn run(&mut self, command: &Command, args: Args<'_>, state: &mut State, now: WallMs) {
+        let mark = self.out.mark();
+        let outcome = match command.run {
+            Run::Read(_) => return self.read(command, args, state, now),
+            Run::Write(write) => write(self.call(command, state, now), args),
+            Run::Local(run) => run(self, args),
+            Run::Alone(_) => unreachable!("neither a slice nor a transaction takes such a command"),
+        };
+        self.out.settle(mark, outcome);
+    }
+
+    #[inline]
+    fn read(&mut self, command: &Command, args: Args<'_>, state: &State, now: WallMs) {
+        let Run::Read(read) = command.run else { unreachable!("the caller has looked") };
+        let mark = self.out.mark();
+        let outcome = read(self.call(command, state, now), args);
+        self.out.settle(mark, outcome);
+    }
+
+    #[inline]
+    fn call<S>(&mut self, command: &Command, state: S, now: WallMs) -> Call<'_, S> {
+        let Self { door, out, rng, later, .. } = self;
+        Call { name: command.name, state, now, out, rng, door, later }
+    }
+
+    /// Leaves the rest of a command for later.
+    pub(super) fn wait_for(&mut self, rest: impl AsyncFnOnce(&Door, &mut Replies) -> Outcome + 'static) -> &mut Later {
+        self.later.insert(Later::new(&self.door, self.out.protocol, rest))
+    }
+}

@@ -1,0 +1,20 @@
+//! What needs the door's insides. `runtime/tests/resp/` has all that a client can see over a socket.
+
+#![cfg(feature = "redis")] // its parser is the oracle
+
+mod parser;
+mod partition;
+mod session;
+
+/// Runs a test on one thread, as a node runs.
+fn run<T>(test: impl Future<Output = T>) -> T {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let bounded = async { tokio::time::timeout(std::time::Duration::from_mins(30), test).await };
+    tokio::task::LocalSet::new().block_on(&runtime, bounded).expect("the test ends")
+}
+
+fn packed(words: &[Vec<u8>]) -> Vec<u8> {
+    let mut command = redis::Cmd::new();
+    command.arg(words);
+    command.get_packed_command()
+}

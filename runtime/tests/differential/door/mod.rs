@@ -1,0 +1,122 @@
+//! The same bytes to a node's Redis protocol and to a real Redis, reply by reply.
+
+mod lines;
+#[allow(dead_code)] // the door's own tests use more of it
+#[path = "../../resp/wire.rs"]
+mod wire;
+
+use std::cell::RefCell;
+use std::net::{Ipv4Addr, SocketAddr};
+
+use futures::executor::block_on;
+use headcount::Node;
+use proptest::test_runner::TestCaseError;
+
+use self::wire::{Client, Frame, packed};
+use crate::answer::Answer;
+use crate::differences::is_told;
+use crate::over_there::Redis;
+use crate::runner;
+use crate::sequence::{Step, sequences};
+
+/// A node, and another that is the home of about half of the keys.
+fn two_nodes() -> [Node; 2] {
+    let start = |name: &str, seed: Option<&Node>| {
+        let builder = Node::builder(name).listen("127.0.0.1:0").seeds(seed.map(|seed| seed.me().addr.to_string()));
+        let node = block_on(builder.resp("127.0.0.1:0").start()).unwrap();
+        block_on(node.ready()).unwrap();
+        node
+    };
+    let first = start("one", None);
+    [start("two", Some(&first)), first]
+}
+
+/// The replies of a server that begins empty.
+fn play(client: &RefCell<Client>, commands: &[Vec<&[u8]>]) -> Vec<Frame> {
+    let mut client = client.borrow_mut();
+    assert_eq!(client.ask("FLUSHALL"), "+OK");
+    client.send(commands.iter().flat_map(|words| packed(words)).collect::<Vec<_>>());
+    commands.iter().map(|words| comparable(words[0], client.frame().unwrap())).collect()
+}
+
+/// A reply without what may differ: the order of members, the seconds that pass, and words that only explain.
+fn comparable(command: &[u8], reply: Frame) -> Frame {
+    let sorted = |kind, items: Vec<Frame>, together| {
+        let mut groups: Vec<Vec<Frame>> = items.chunks(together).map(<[Frame]>::to_vec).collect();
+        groups.sort();
+        Frame::Many(kind, groups.concat())
+    };
+    match (std::str::from_utf8(command).unwrap(), reply) {
+        (_, Frame::Line(error)) if error.starts_with('-') => Frame::Line(Answer::refused(&error[1..]).to_string()),
+        ("TTL", Frame::Line(left)) if left.len() > 3 => {
+            Frame::Line(format!("about {}", left[1..].parse::<i64>().unwrap().saturating_add(50).ilog2()))
+        }
+        ("HGETALL", Frame::Many(kind, items)) => sorted(kind, items, 2),
+        ("EXEC", Frame::Many(kind, items)) => {
+            Frame::Many(kind, items.into_iter().map(|it| comparable(b"", it)).collect())
+        }
+        (scan @ ("SCAN" | "SSCAN" | "HSCAN"), Frame::Many(kind, mut items)) => {
+            let found = items.pop().unwrap().items();
+            items.push(sorted('*', found, if scan == "HSCAN" { 2 } else { 1 }));
+            Frame::Many(kind, items)
+        }
+        (
+            "KEYS" | "HKEYS" | "HVALS" | "HRANDFIELD" | "SMEMBERS" | "SRANDMEMBER" | "SINTER" | "SUNION" | "SDIFF"
+            | "SPOP" | "ZRANDMEMBER",
+            Frame::Many(kind, items),
+        ) => sorted(kind, items, 1),
+        (_, reply) => reply,
+    }
+}
+
+fn clients(node: &Node, redis: &Redis, protocol: &str) -> [RefCell<Client>; 2] {
+    [node.resp_address().unwrap(), SocketAddr::from((Ipv4Addr::LOCALHOST, redis.port()))].map(|address| {
+        let mut client = Client::at(address);
+        client.ask(&format!("HELLO {protocol}"));
+        RefCell::new(client)
+    })
+}
+
+#[test]
+fn a_node_answers_every_command_as_redis_does_in_both_versions_of_the_protocol() {
+    let (redis, nodes) = (Redis::start(), two_nodes());
+    let pairs = ["2", "3"].map(|protocol| clients(&nodes[0], &redis, protocol));
+    let outcome = runner(1_000).run(&(0..2_usize, lines::sequences()), |(protocol, lines)| {
+        let commands: Vec<Vec<&[u8]>> = lines.iter().map(|line| line.split(' ').map(str::as_bytes).collect()).collect();
+        let [ours, theirs] = pairs[protocol].each_ref().map(|client| play(client, &commands));
+        match (0..lines.len()).find(|n| ours[*n] != theirs[*n]) {
+            Some(n) => {
+                Err(TestCaseError::fail(format!("{}\nhere:     {}\nin Redis: {}", lines[n], ours[n], theirs[n])))
+            }
+            None => Ok(()),
+        }
+    });
+    outcome.unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+/// No time passes in them here, so their lives are made long, and a pop that would block is left out.
+#[test]
+fn the_sequences_for_local_presence_get_the_same_replies_through_the_door() {
+    let (redis, nodes) = (Redis::start(), two_nodes());
+    let pair = clients(&nodes[0], &redis, "2");
+    let outcome = runner(300).run(&sequences(), |sequence| {
+        let steps: Vec<&Step> =
+            sequence.steps().filter(|step| !matches!(&*step.name(), "" | "BLPOP" | "BRPOP")).collect();
+        let commands: Vec<Vec<&[u8]>> = steps.iter().map(|step| with_long_life(step)).collect();
+        let [ours, theirs] = pair.each_ref().map(|client| play(client, &commands));
+        let Some(n) = (0..steps.len()).find(|n| ours[*n] != theirs[*n]) else { return Ok(()) };
+        let number = theirs[n].to_string().strip_prefix(':').and_then(|number| number.parse().ok());
+        if is_told(&steps[..=n], &Answer::Refused(ours[n].to_string()), &number.map_or(Answer::Nil, Answer::Integer)) {
+            return Ok(());
+        }
+        Err(TestCaseError::fail(format!("{}\nhere:     {}\nin Redis: {}", steps[n], ours[n], theirs[n])))
+    });
+    outcome.unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+fn with_long_life(step: &Step) -> Vec<&[u8]> {
+    let Step::Command(words) = step else { unreachable!("it was left out") };
+    let is_life = |at: usize| at == 2 && matches!(&*step.name(), "SETEX" | "EXPIRE") || at > 0 && words[at - 1] == "EX";
+    let is_short = |at: usize| is_life(at) && matches!(&*words[at], b"1" | b"2" | b"3" | b"100");
+    (0..words.len()).map(|at| if is_short(at) { b"1000" } else { &*words[at] }).collect()
+}

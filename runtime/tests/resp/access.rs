@@ -1,0 +1,152 @@
+//! Who gets in: passwords, TLS, sockets, and the number of connections.
+
+use std::io::BufReader;
+use std::sync::Arc;
+use std::time::Duration;
+
+use headcount::config::Layers;
+
+use super::*;
+
+#[test]
+fn settings_that_cannot_work_are_refused_without_showing_a_password() {
+    for (settings, told) in [
+        ("listen = '0.0.0.0:6379'", "while no password is set"),
+        ("listen = 'localhost'", "an IP address with a port"),
+        ("password = ''", "`resp.password` is empty"),
+        ("users = ['secret']", "each as \"user:password\""),
+        ("users = 'web:secret'", "a list of strings"),
+        ("tls_key = 'key.pem'", "together with `resp.tls_certificate`"),
+    ] {
+        let error = Layers::new().text("a.toml", &format!("[resp]\n{settings}")).and_then(Layers::finish).unwrap_err();
+        assert!(error.to_string().contains(told) && !error.to_string().contains("secret"), "{error}");
+    }
+    let guarded = "[resp]\nlisten = '0.0.0.0:6379'\npassword = 'secret'\nusers = ['web:secret']";
+    let config = Layers::new().text("a.toml", guarded).unwrap().finish().unwrap();
+    assert!(!format!("{config:?}").contains("secret"));
+    assert_eq!(config.idle_over_redis(), ["resp.*"]);
+}
+
+#[test]
+fn a_client_does_nothing_before_its_login_or_after_a_reset() {
+    let node = start_with("a", |config| {
+        config.resp.password = Some("open\n".to_owned());
+        config.resp.users = vec!["web:old".to_owned(), "web:ne:w".to_owned()];
+    });
+    play(
+        &mut connect(&node),
+        r#"
+        SET a 1 -> -NOAUTH ..
+        SUBSCRIBE a -> -NOAUTH ..
+        INFO -> -NOAUTH ..
+        MULTI -> -NOAUTH ..
+        HELLO 3 -> -NOAUTH ..
+        AUTH ope -> -WRONGPASS ..
+        AUTH old -> -WRONGPASS ..
+        HELLO 3 AUTH web open -> -WRONGPASS ..
+        GET a -> -NOAUTH ..
+        AUTH open -> +OK
+        GET a -> $-1
+        AUTH web old -> +OK
+        RESET -> +RESET
+        GET a -> -NOAUTH ..
+        HELLO 3 AUTH web ne:w SETNAME shop -> %["server" "redis" "version" "7.2.0" "proto" :3 ..
+        ACL WHOAMI -> "web"
+        CLIENT GETNAME -> "shop"
+        GET a -> _"#,
+    );
+    let large = wire::packed(&["SET", "a", &"x".repeat(100_000)]);
+    assert!(connect(&node).send(&large[..100]).hear().ends_with("at most 16384 bytes before AUTH"));
+    let mut client = connect(&node);
+    client.send([b"AUTH open\r\n", &large[..]].concat());
+    assert_eq!([client.hear(), client.hear()], ["+OK", "+OK"]);
+    assert_eq!(connect(&node).hear(), "closed", "a client that never logs in");
+}
+
+#[test]
+fn a_port_with_a_certificate_takes_only_tls() {
+    let (files, made) =
+        (tempfile::tempdir().unwrap(), rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap());
+    let (certificate, key) = (files.path().join("certificate.pem"), files.path().join("key.pem"));
+    std::fs::write(&certificate, made.cert.pem()).unwrap();
+    let secure = |config: &mut Config| {
+        (config.resp.tls_certificate, config.resp.tls_key) = (Some(certificate.clone()), Some(key.clone()));
+    };
+    assert!(try_start("a", secure).unwrap_err().to_string().starts_with("setting `resp.tls_key`: "));
+    std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
+    let node = start_with("a", secure);
+    assert_eq!(connect(&node).ask("PING"), "closed");
+
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(made.cert.der().clone()).unwrap();
+    let trust = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let trust =
+        trust.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots).with_no_client_auth();
+    let tls = rustls::ClientConnection::new(Arc::new(trust), "localhost".try_into().unwrap()).unwrap();
+    let mut client = Client(BufReader::new(rustls::StreamOwned::new(tls, connect(&node).0.into_inner())));
+    let value = "x".repeat(1_000_000);
+    assert_eq!(client.ask(&format!("SET a {value}")), "+OK");
+    assert!(client.tell("MGET a a a a a a a a").frame().unwrap().items().into_iter().all(|got| got.text() == value));
+}
+
+#[cfg(unix)]
+#[test]
+fn a_unix_socket_replaces_only_a_dead_one_and_goes_with_its_node() {
+    use std::os::unix::net::{UnixListener, UnixStream};
+    let files = tempfile::tempdir().unwrap();
+    let path = files.path().join("socket");
+    let there = |config: &mut Config| (config.resp.listen, config.resp.unix_socket) = (None, Some(path.clone()));
+    std::fs::write(&path, "precious").unwrap();
+    assert!(try_start("a", there).is_err());
+    std::fs::remove_file(&path).expect("the file is still there");
+    drop(UnixListener::bind(&path).unwrap());
+    let node = start_with("a", there);
+    assert!(try_start("b", there).unwrap_err().to_string().contains("`resp.unix_socket`"));
+    assert_eq!(Client(BufReader::new(UnixStream::connect(&path).unwrap())).ask("INCR a"), ":1");
+    block_on(node.leave());
+    assert!(!path.exists());
+}
+
+#[test]
+fn a_port_that_is_taken_stops_the_start() {
+    let first = alone();
+    let error =
+        try_start("b", |config| config.resp.listen = first.resp_address().map(|at| at.to_string())).unwrap_err();
+    assert!(error.to_string().starts_with("setting `resp.listen`: this node cannot listen at 127.0.0.1:"), "{error}");
+}
+
+#[test]
+fn a_connection_beyond_the_limit_is_told_so_until_another_has_gone() {
+    let node = start_with("a", |config| config.resp.max_connections = 2);
+    let [mut first, second] = [connect(&node), connect(&node)];
+    assert!(connect(&node).hear().starts_with("-ERR max number of clients reached"));
+    assert_eq!((first.ask("PING").as_str(), node.stats().presence.resp_dropped), ("+PONG", 1));
+    drop(second);
+    until("there is room", || connect(&node).ask("PING") == "+PONG");
+}
+
+#[test]
+fn an_idle_client_is_disconnected_unless_it_is_subscribed_or_blocked() {
+    let node = start_with("a", |config| config.resp.idle_timeout = Duration::from_secs(2));
+    let [mut subscriber, mut popper] = [connect(&node), connect(&node)];
+    subscriber.ask("SUBSCRIBE news");
+    popper.tell("BLPOP jobs 0");
+    until_blocked(&node, 1);
+    assert_eq!(connect(&node).send("GET half").hear(), "closed");
+    play(&mut connect(&node), "PUBLISH news x -> :1\nRPUSH jobs y -> :1");
+    assert_eq!([subscriber.hear(), popper.hear()], [r#"*["message" "news" "x"]"#, r#"*["jobs" "y"]"#]);
+}
+
+#[test]
+fn an_operator_finds_a_client_and_disconnects_it() {
+    let node = alone();
+    let [mut operator, mut bot] = [connect(&node), connect(&node)];
+    play(&mut bot, "CLIENT SETNAME bot -> +OK");
+    assert!(bot.ask("CLIENT SETNAME x\nid=9").starts_with("-ERR Client names cannot contain"));
+    let id = bot.ask("CLIENT ID");
+    bot.ask("SUBSCRIBE news");
+    let listed = operator.ask("CLIENT LIST TYPE pubsub");
+    assert!(listed.starts_with(&format!("\"id={} ", &id[1..])) && listed.contains(" name=bot "), "{listed}");
+    assert_eq!(operator.ask(&format!("CLIENT KILL ID {}", &id[1..])), ":1");
+    assert_eq!(bot.hear(), "closed");
+}

@@ -1,0 +1,173 @@
+//! Three nodes answer as one Redis.
+
+use std::collections::BTreeSet;
+
+use headcount::{Event, Presence};
+
+use super::*;
+
+/// The replies of six clients, two at each node, that each send these commands at once.
+fn race(nodes: &[Node; 3], commands: impl Fn(usize) -> Vec<String> + Sync) -> Vec<String> {
+    std::thread::scope(|scope| {
+        let racers = [0, 1, 2, 3, 4, 5].map(|racer| {
+            let (mut client, commands) = (connect(&nodes[racer % 3]), commands(racer));
+            scope.spawn(move || {
+                client.send(commands.join("\r\n") + "\r\n");
+                commands.iter().map(|_| client.hear()).collect::<Vec<_>>()
+            })
+        });
+        racers.into_iter().flat_map(|racer| racer.join().unwrap()).collect()
+    })
+}
+
+fn until_alike(nodes: &[Node; 3]) {
+    until("all have the same", || nodes.iter().all(|node| node.digest() == nodes[0].digest()));
+}
+
+#[test]
+fn no_two_clients_get_the_same_sum_or_element() {
+    let nodes = three();
+    let numbers: String = (0..120).flat_map(|n| [" ".to_owned(), n.to_string()]).collect();
+    let scored: String = (0..120).map(|n| format!(" {n} m{n}")).collect::<Vec<_>>().concat();
+    play(
+        &mut connect(&nodes[0]),
+        &format!("RPUSH list{numbers} -> :120\nSADD set{numbers} -> :120\nZADD z{scored} -> :120"),
+    );
+    until_alike(&nodes);
+    for command in ["INCR n", "HINCRBY h f 1", "ZINCRBY y 1 m", "APPEND s x", "LPOP list", "SPOP set", "ZPOPMIN z"] {
+        let replies = race(&nodes, |_| vec![command.to_owned(); 20]);
+        assert!(!replies.iter().any(|reply| reply.starts_with('-') || reply.ends_with("-1")), "{replies:?}");
+        assert_eq!(replies.iter().collect::<BTreeSet<_>>().len(), 120, "{command}: {replies:?}");
+    }
+}
+
+#[test]
+fn of_clients_that_race_for_a_key_one_wins() {
+    let nodes = three();
+    for (command, won) in [
+        ("SET KEY ME NX PX 600001", "+OK"),
+        ("GETDEL KEY", "\""),
+        ("SETNX KEY free", ":1"),
+        ("SET KEY ME IFEQ free", "+OK"),
+        ("HSETNX h-KEY f ME", ":1"),
+        ("ZADD z-KEY NX 1 m", ":1"),
+        ("ZADD z-KEY GT CH 2 m", ":1"),
+    ] {
+        let of =
+            |racer: usize, key: usize| command.replace("KEY", &format!("k{key}")).replace("ME", &racer.to_string());
+        let replies = race(&nodes, |racer| (0..20).map(|key| of(racer, key)).collect());
+        assert_eq!(replies.iter().filter(|reply| reply.starts_with(won)).count(), 20, "{command}: {replies:?}");
+    }
+}
+
+#[test]
+fn clients_and_homed_handles_count_together() {
+    let nodes = three();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+    for round in 0..3 {
+        assert_eq!(connect(&nodes[round]).ask("INCR ticket"), format!(":{}", 2 * round + 1));
+        let sum = runtime.block_on(nodes[(round + 1) % 3].presence().homed().incr("ticket"));
+        assert_eq!(sum, Ok(2 * round as i64 + 2));
+    }
+}
+
+#[test]
+fn a_confirmed_subscription_is_counted_and_reached_from_every_node() {
+    let nodes = three();
+    let [mut subscriber, mut b, mut c] = nodes.each_ref().map(connect);
+    for n in 0..50 {
+        subscriber.ask(&format!("SUBSCRIBE reply:{n}"));
+        assert_eq!(b.ask(&format!("PUBSUB NUMSUB reply:{n}")), format!("*[\"reply:{n}\" :1]"));
+        assert_eq!(c.ask(&format!("PUBLISH reply:{n} x")), ":1");
+        assert_eq!(subscriber.hear(), format!("*[\"message\" \"reply:{n}\" \"x\"]"));
+    }
+    drop(subscriber);
+    until("the dead client has left the count", || b.ask("PUBSUB CHANNELS") == "*[]");
+}
+
+#[test]
+fn channels_patterns_and_shards_keep_apart_and_in_one_order() {
+    let nodes = three();
+    let [mut old, mut new, mut publisher] = nodes.each_ref().map(connect);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+    let presence = nodes[0].presence();
+    let mut of_rust = runtime.block_on(presence.psubscribe("*")).unwrap();
+    new.ask("HELLO 3");
+    for (client, kind) in [(&mut old, '*'), (&mut new, '>')] {
+        assert_eq!(client.ask("SUBSCRIBE a"), format!(r#"{kind}["subscribe" "a" :1]"#));
+        assert_eq!(client.ask("PSUBSCRIBE b*"), format!(r#"{kind}["psubscribe" "b*" :2]"#));
+        assert_eq!(client.ask("SSUBSCRIBE a"), format!(r#"{kind}["ssubscribe" "a" :1]"#));
+    }
+    play(&mut old, "GET a -> -ERR Can't execute 'get'..\nPING -> *[\"pong\" \"\"]\nINFO cluster -> \"# Cluster..");
+    play(&mut new, "GET a -> _\nPING -> +PONG");
+    play(
+        &mut publisher,
+        r#"
+        PUBSUB CHANNELS -> *["a"]
+        PUBSUB SHARDCHANNELS a* -> *["a"]
+        PUBSUB SHARDNUMSUB a b -> *["a" :2 "b" :0]
+        PUBSUB NUMPAT -> :2
+        SPUBLISH b0 0 -> :0
+        SPUBLISH a 1 -> :2
+        PUBLISH b1 2 -> :3
+        PUBLISH a 3 -> :3"#,
+    );
+    for (client, kind) in [(&mut old, '*'), (&mut new, '>')] {
+        for message in [r#"["smessage" "a" "1"]"#, r#"["pmessage" "b*" "b1" "2"]"#, r#"["message" "a" "3"]"#] {
+            assert_eq!(client.hear(), format!("{kind}{message}"));
+        }
+    }
+    assert!(matches!(block_on(of_rust.recv()), Some(Event::Message { payload, .. }) if payload == "2"));
+    assert_eq!(block_on(presence.channels(None)).unwrap(), ["a"]);
+}
+
+#[test]
+fn a_push_at_one_node_serves_a_pop_that_is_blocked_at_another() {
+    let nodes = three();
+    let [mut gone, mut popper, mut pusher] = nodes.each_ref().map(connect);
+    gone.tell("BRPOP jobs 0");
+    until_blocked(&nodes[0], 1);
+    drop(gone);
+    until_blocked(&nodes[0], 0);
+    popper.tell("BLMPOP 0 2 none jobs LEFT COUNT 5").tell("PING");
+    pusher.ask("RPUSH jobs a b");
+    assert_eq!([popper.hear(), popper.hear()], [r#"*["jobs" *["a" "b"]]"#, "+PONG"]);
+}
+
+#[test]
+fn all_keys_are_counted_and_flushed_but_those_of_headcount() {
+    let nodes = three();
+    let [mut a, mut b, mut c] = nodes.each_ref().map(connect);
+    play(&mut a, "SET headcount:lock:1:x 1 -> +OK\nSET a 1 -> +OK\nSET past 1 PXAT 1 -> +OK");
+    block_on(nodes[1].presence().owned().sadd("online", "bob")).unwrap();
+    until("all have both", || [&mut a, &mut b, &mut c].into_iter().all(|client| client.ask("DBSIZE") == ":2"));
+    let [_a, owner, _c] = nodes;
+    owner.kill();
+    until("the dead node's key is not counted", || c.ask("DBSIZE") == ":1");
+    play(
+        &mut c,
+        "KEYS * -> *[\"a\"]\nRANDOMKEY -> \"a\"\nFLUSHALL -> +OK\nDBSIZE -> :0\nEXISTS headcount:lock:1:x -> :1",
+    );
+    until("the other has flushed too", || a.ask("EXISTS a") == ":0");
+}
+
+#[test]
+fn a_scan_meets_all_that_stays_and_another_node_refuses_its_cursor() {
+    let nodes = three();
+    let [mut client, mut other, _] = nodes.each_ref().map(connect);
+    let members = |from: usize| (from..from + 2000).map(|n| n.to_string()).collect::<Vec<_>>().join(" ");
+    client.ask(&format!("SADD s {}", members(0)));
+    let (mut cursor, mut met) = ("0".to_owned(), BTreeSet::new());
+    for step in 0.. {
+        let [next, found] = client.tell(&format!("SSCAN s {cursor}")).frame().unwrap().items().try_into().unwrap();
+        met.extend(found.items().into_iter().map(wire::Frame::text));
+        cursor = next.text();
+        if cursor == "0" {
+            assert!(step > 10);
+            break;
+        }
+        assert!(other.ask(&format!("SSCAN s {cursor}")).starts_with("-ERR invalid cursor: it is of another node"));
+        client.ask(&format!("{} s {}", ["SADD", "SREM"][step % 2], members(2000)));
+    }
+    assert!(members(0).split(' ').all(|member| met.contains(member)));
+}

@@ -1,0 +1,71 @@
+//! Nodes that start, leave or die under their clients.
+
+use std::net::TcpStream;
+
+use super::*;
+
+#[test]
+fn a_node_that_is_not_ready_says_so_and_holds_a_subscription_back() {
+    let node = try_start("a", |config| config.fleet_size = 3).unwrap();
+    let [mut client, mut subscriber] = [connect(&node), connect(&node)];
+    subscriber.tell("SUBSCRIBE news");
+    play(&mut client, "GET a -> -LOADING ..\nSET a 1 -> -LOADING ..\nSENTINEL MASTERS -> -LOADING ..\nPING -> +PONG");
+    assert!(client.ask("INFO persistence").contains("loading:1"));
+    until("it waits for its fleet", || node.proceed());
+    assert_eq!(subscriber.hear(), r#"*["subscribe" "news" :1]"#);
+    let address = format!(r#"*["127.0.0.1" "{}"]"#, node.resp_address().unwrap().port());
+    play(&mut client, &format!("GET a -> $-1\nSENTINEL get-master-addr-by-name headcount -> {address}"));
+    play(
+        &mut client,
+        "SENTINEL get-master-addr-by-name mymaster -> -ERR No such master with that name: it is 'headcount'..",
+    );
+}
+
+#[test]
+fn a_node_that_leaves_has_answered_exactly_what_it_has_counted() {
+    let [leaving, b, _c] = three();
+    let (address, mut popper, mut counter) = (leaving.resp_address().unwrap(), connect(&leaving), connect(&leaving));
+    popper.tell("BLPOP jobs 0");
+    until_blocked(&leaving, 1);
+    counter.send((0..600).map(|n| format!("INCR k{}\r\n", n % 30)).collect::<Vec<_>>().concat());
+    assert_eq!(counter.hear(), ":1");
+    block_on(leaving.leave());
+    let sums: Vec<String> = std::iter::from_fn(|| counter.frame()).map(|sum| sum.to_string()).collect();
+    assert!(sums.iter().all(|sum| sum.starts_with(':')), "{sums:?}");
+    assert_eq!(popper.hear(), "closed");
+    assert!(TcpStream::connect(address).is_err());
+
+    let mut client = connect(&b);
+    let total: usize = (0..30).map(|key| client.ask(&format!("INCRBY k{key} 0"))[1..].parse::<usize>().unwrap()).sum();
+    assert_eq!(total, 1 + sums.len());
+    play(&mut client, "RPUSH jobs a -> :1\nLPOP jobs -> \"a\"");
+}
+
+#[test]
+fn the_clients_of_a_killed_node_leave_every_count_and_the_others_go_on() {
+    let nodes = three();
+    let mut subscribers = nodes.each_ref().map(connect);
+    for subscriber in &mut subscribers {
+        subscriber.ask("SUBSCRIBE news");
+    }
+    let [killed, b, _c] = nodes;
+    let mut client = connect(&b);
+    let count_all = |client: &mut Client| (0..20).map(|key| client.ask(&format!("INCR k{key}"))).collect::<Vec<_>>();
+    assert_eq!(count_all(&mut client), [":1"; 20]);
+    assert_eq!(client.ask("PUBSUB NUMSUB news"), r#"*["news" :3]"#);
+    killed.kill();
+    assert_eq!(subscribers[0].hear(), "closed");
+    assert_eq!(count_all(&mut client), [":2"; 20]);
+    until("it has left the count", || client.ask("PUBSUB NUMSUB news") == r#"*["news" :2]"#);
+    assert_eq!(client.ask("PUBLISH news x"), ":2");
+    assert_eq!(subscribers[2].hear(), r#"*["message" "news" "x"]"#);
+}
+
+#[test]
+fn a_client_that_ends_its_half_still_gets_all_answers() {
+    let nodes = three();
+    let mut client = connect(&nodes[0]);
+    client.send((0..20).map(|key| format!("INCR k{key}\n")).collect::<Vec<_>>().concat());
+    client.0.get_ref().shutdown(std::net::Shutdown::Write).unwrap();
+    assert_eq!(std::iter::from_fn(|| client.frame()).count(), 20);
+}

@@ -1,0 +1,97 @@
+//! Deep pipelines, many connections, large messages and large sorted sets.
+
+use std::collections::BTreeSet;
+
+use headcount::Presence;
+
+use super::*;
+
+#[test]
+fn a_client_may_send_a_whole_pipeline_before_it_reads() {
+    let node = alone();
+    let (mut client, word) = (connect(&node), "x".repeat(200));
+    client.send(format!("ECHO {word}\r\nINCR n\r\n").repeat(100_000));
+    for n in 1..=100_000 {
+        assert_eq!((client.frame().unwrap().text(), client.hear()), (word.clone(), format!(":{n}")));
+    }
+}
+
+#[cfg(unix)]
+#[test]
+fn thousands_of_subscribers_hear_a_message_and_leave_nothing_behind() {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let node = alone();
+    let most = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX).min(22_000);
+    setrlimit(Resource::Nofile, Rlimit { current: Some(most), ..getrlimit(Resource::Nofile) }).unwrap();
+    // Both ends are files of this process. With room for them these are the 10,000 that a node takes.
+    let mut clients: Vec<Client> = (0..(most - most / 11) / 2).map(|_| connect(&node)).collect();
+    let mut publisher = clients.pop().unwrap();
+    for client in &mut clients {
+        client.tell("SUBSCRIBE news");
+    }
+    assert!(clients.iter_mut().all(|client| client.hear() == r#"*["subscribe" "news" :1]"#));
+    assert_eq!(publisher.ask("PUBLISH news x"), format!(":{}", clients.len()));
+    assert!(clients.iter_mut().all(|client| client.hear() == r#"*["message" "news" "x"]"#));
+    drop(clients);
+    until(
+        "all are gone",
+        || matches!(node.stats().presence, stats if stats.subscriptions + stats.resp_connections == 1),
+    );
+}
+
+#[test]
+fn a_large_binary_message_keeps_its_place_between_small_ones() {
+    let nodes = three();
+    let [mut subscriber, mut publisher, _] = nodes.each_ref().map(connect);
+    subscriber.ask("SUBSCRIBE news");
+    let payloads = [vec![0], (0..=255).cycle().take(10_000_000).collect(), b"\r\n".to_vec()];
+    for payload in &payloads {
+        publisher.send(wire::packed(&[b"PUBLISH", &b"news"[..], payload]));
+    }
+    for payload in payloads {
+        assert!(subscriber.frame().unwrap().items().pop() == Some(wire::Frame::Bulk(payload)));
+    }
+}
+
+#[test]
+fn a_large_sorted_set_is_a_ranking_and_follows_every_writer() {
+    let node = alone();
+    let mut client = connect(&node);
+    client.ask(&format!("ZADD wins {}", (0..1000).map(|n| format!("{} p{n:03}", n / 2)).collect::<Vec<_>>().join(" ")));
+    play(&mut client, r#"ZREVRANGE wins 0 2 -> *["p999" "p998" "p997"]"#);
+    assert_eq!(node.stats().presence.watches, 1, "its order is kept");
+    block_on(node.presence().hincrby("wins", "p000", 1000)).unwrap();
+    play(
+        &mut client,
+        r#"
+        ZRANK wins p000 WITHSCORE -> *[:999 "1000"]
+        MULTI -> +OK
+        ZREMRANGEBYSCORE wins -inf (10 -> +QUEUED
+        ZADD wins 5 new -> +QUEUED
+        ZRANGE wins 0 1 -> +QUEUED
+        EXEC -> *[:19 :1 *["new" "p020"]]
+        HSET wins odd word -> :1
+        ZRANGE wins 0 1 -> -WRONGTYPE ..
+        HDEL wins odd -> :1"#,
+    );
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    assert_eq!(runtime.block_on(node.ranking("wins")).unwrap().top(1)[0].player, "p000");
+    play(&mut client, "PEXPIREAT wins 1 -> :1\nZRANGE wins 0 -1 -> *[]");
+}
+
+#[test]
+fn draws_reach_every_member_and_repeat_none_unless_asked_to() {
+    let node = alone();
+    let mut client = connect(&node);
+    client.ask(&format!("SADD s {}", (0..300).map(|n| n.to_string()).collect::<Vec<_>>().join(" ")));
+    for (command, replies, different) in [
+        ("SRANDMEMBER s -20000", 20_000, 300),
+        ("SRANDMEMBER s 30", 30, 30),
+        ("SRANDMEMBER s 999", 300, 300),
+        ("SPOP s 290", 290, 290),
+    ] {
+        let drawn = client.tell(command).frame().unwrap().items();
+        assert_eq!((drawn.len(), drawn.iter().collect::<BTreeSet<_>>().len()), (replies, different), "{command}");
+    }
+    assert_eq!(client.ask("SCARD s"), ":10");
+}

@@ -1,0 +1,73 @@
+//! Real nodes on loopback, as Redis clients see them. `differential` compares the replies with those of a Redis, and
+//! `clients/play` drives the clients of other languages.
+
+#![allow(clippy::unwrap_used, clippy::disallowed_methods)] // all of this is a test, and waits in real time
+
+mod access;
+mod cluster;
+mod endings;
+mod large;
+mod library;
+mod manual;
+mod misuse;
+mod transactions;
+mod wire;
+
+use std::time::{Duration, Instant};
+
+use futures::executor::block_on;
+use headcount::{Config, Node, NodeBuilder, NodeError};
+
+use self::wire::{Client, DEADLINE};
+
+fn try_start(name: &str, change: impl FnOnce(&mut Config)) -> Result<Node, NodeError> {
+    let mut config = Config::default();
+    (config.name, config.listen) = (Some(name.to_owned()), "127.0.0.1:0".to_owned());
+    config.resp.listen = Some("127.0.0.1:0".to_owned());
+    change(&mut config);
+    block_on(NodeBuilder::from(config).start())
+}
+
+fn start_with(name: &str, change: impl FnOnce(&mut Config)) -> Node {
+    let node = try_start(name, change).unwrap();
+    block_on(node.ready()).unwrap();
+    node
+}
+
+fn alone() -> Node {
+    start_with("a", |_| {})
+}
+
+fn three() -> [Node; 3] {
+    let a = alone();
+    let [b, c] = ["b", "c"].map(|name| start_with(name, |config| config.seeds = vec![a.me().addr.to_string()]));
+    let nodes = [a, b, c];
+    until("all are linked", || nodes.iter().all(|node| node.linked().len() == 2));
+    nodes
+}
+
+fn connect(node: &Node) -> Client {
+    Client::at(node.resp_address().unwrap())
+}
+
+fn until(what: &str, mut holds: impl FnMut() -> bool) {
+    let start = Instant::now();
+    while !holds() {
+        assert!(start.elapsed() < DEADLINE, "never: {what}");
+        std::thread::sleep(Duration::from_millis(5));
+    }
+}
+
+fn until_blocked(node: &Node, clients: usize) {
+    until("the pops block", || connect(node).ask("INFO clients").contains(&format!("blocked_clients:{clients}\\r")));
+}
+
+/// Plays lines such as `GET a -> $-1`. An expectation that ends with `..` is the beginning of the reply.
+#[track_caller]
+fn play(client: &mut Client<impl std::io::Read + std::io::Write>, script: &str) {
+    for (command, expected) in script.trim().lines().map(|line| line.trim().split_once(" -> ").unwrap()) {
+        let reply = client.ask(command);
+        let fits = expected.strip_suffix("..").map_or(reply == expected, |start| reply.starts_with(start));
+        assert!(fits, "{command}\n   answers {reply}\n   and not {expected}");
+    }
+}

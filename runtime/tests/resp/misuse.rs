@@ -1,0 +1,101 @@
+//! Clients that send garbage, or do not read. Each costs its own connection and nothing else.
+
+use std::io::Write as _;
+
+use super::*;
+
+#[test]
+fn what_is_not_the_protocol_gets_an_error_after_the_replies_before_it() {
+    let node = alone();
+    let table: [(&[u8], &str); 9] = [
+        (b"*1\r\n$1073741824\r\n", "invalid bulk length: at most"),
+        (b"*1\r\n$-1\r\n", "invalid bulk length"),
+        (b"*1\r\n$99999999999999999999999\r\n", "invalid bulk length"),
+        (b"*2147483647\r\n", "invalid multibulk length: at most"),
+        (b"*x\r\n", "invalid multibulk length"),
+        (&b"*1\r\n".repeat(10_000), "expected '$', got '*'"),
+        (b"*1\r\n$1\r\nPING\r\n", "a bulk string is longer"),
+        (b"GET \"a\r\n", "unbalanced quotes"),
+        (&vec![0xff; 70_000], "too big inline request"),
+    ];
+    for (garbage, told) in table {
+        let mut client = connect(&node);
+        assert_eq!(client.send([b"PING\r\n", garbage].concat()).hear(), "+PONG");
+        let error = client.hear();
+        assert!(error.starts_with(&format!("-ERR Protocol error: {told}")), "{error}");
+        assert_eq!(client.hear(), "closed");
+    }
+    assert_eq!(node.stats().presence.resp_dropped, 9);
+}
+
+#[test]
+fn a_web_page_cannot_send_commands_and_a_word_cannot_forge_a_reply() {
+    let node = alone();
+    let mut browser = connect(&node);
+    browser.send("POST / HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\nSET a 1\r\n").hear();
+    assert_eq!(browser.hear(), "closed");
+    let mut client = connect(&node);
+    assert!(client.ask("x\r\n+OK\r\n y\r\n:1").starts_with("-ERR unknown command 'x  +OK  '"));
+    assert_eq!(client.ask("EXISTS a"), ":0");
+}
+
+#[test]
+fn half_a_command_does_nothing_and_holds_nobody_up() {
+    let node = alone();
+    let ([mut slow, mut other], command) = ([connect(&node), connect(&node)], wire::packed(&["SET", "a", "1"]));
+    connect(&node).send(&command[..command.len() - 1]);
+    for byte in &command {
+        assert_eq!(other.ask("EXISTS a"), ":0");
+        slow.send([*byte]);
+    }
+    assert_eq!(slow.hear(), "+OK");
+}
+
+#[test]
+fn a_client_that_never_reads_is_held_back_and_then_disconnected() {
+    let node = start_with("a", |config| config.resp.max_unread_bytes = 1 << 20);
+    let [mut deaf, mut other] = [connect(&node), connect(&node)];
+    other.ask(&format!("SET a {}", "x".repeat(1_000_000)));
+    deaf.send("GET a\r\nINCR served\r\n".repeat(2000));
+    until("it is disconnected", || other.ask("PING") == "+PONG" && node.stats().presence.resp_dropped == 1);
+    assert!(other.tell("GET served").frame().unwrap().text().parse::<u32>().unwrap() < 100);
+}
+
+#[test]
+fn a_subscriber_that_never_reads_is_disconnected_and_the_other_misses_nothing() {
+    let node = start_with("a", |config| config.resp.max_unread_bytes = 1 << 20);
+    let [mut deaf, mut reader, mut publisher] = [connect(&node), connect(&node), connect(&node)];
+    deaf.ask("SUBSCRIBE news");
+    reader.ask("SUBSCRIBE news");
+    let padding = "x".repeat(100_000);
+    let last = (0..2000).find(|n| {
+        let hearers = publisher.ask(&format!("PUBLISH news {n}{padding}"));
+        assert_eq!(reader.frame().unwrap().items().pop().unwrap().text(), format!("{n}{padding}"));
+        hearers == ":1"
+    });
+    assert!(std::iter::from_fn(|| deaf.frame()).count() < last.expect("it is disconnected"));
+    // The connection is gone, so at the latest the second write fails.
+    until("writes fail", || deaf.0.get_mut().write_all(b"PING\r\n").is_err());
+}
+
+#[test]
+fn what_is_beyond_a_limit_is_refused_by_its_name_and_writes_nothing() {
+    let node = start_with("a", |config| (config.limits.max_arguments, config.limits.max_value_bytes) = (4, 8));
+    play(
+        &mut connect(&node),
+        r#"
+        MSET a 1 b 123456789 -> -ERR value of 9 bytes is over the limit of 8 (max_value_bytes)
+        MSET a 1 b 2 c 3 -> -ERR 6 arguments are over the limit of 4 (max_arguments)
+        SETRANGE a 9223372036854775807 x -> -ERR value of ..
+        ZADD a 1 x 1.5 y -> -ERR scores are whole numbers ..
+        SRANDMEMBER a -9223372036854775807 -> -ERR value is out of range..
+        SELECT 1 -> -ERR DB index is out of range: headcount has one database..
+        DBSIZE -> :0
+        SADD a 1 2 3 4 -> :4
+        SADD b 5 6 7 8 -> :4
+        SUNIONSTORE c a b -> :8
+        APPEND s 12345 -> :5
+        APPEND s 6789 -> -ERR value of 9 bytes ..
+        GET s -> "12345""#,
+    );
+}

@@ -1,0 +1,64 @@
+//! What `MULTI` takes, and what it refuses.
+
+use super::*;
+
+#[test]
+fn a_count_and_its_expiry_are_one_step_wherever_the_home_is() {
+    let nodes = three();
+    for (node, sum) in nodes.iter().zip(1..) {
+        let client = &mut connect(node);
+        for count in ["HINCRBY ch:a f 1", "INCR rate"] {
+            let key = count.split(' ').nth(1).unwrap();
+            play(
+                client,
+                &format!("MULTI -> +OK\n{count} -> +QUEUED\nEXPIRE {key} 1000 -> +QUEUED\nEXEC -> *[:{sum} :1]"),
+            );
+            until("it has the deadline", || client.ask(&format!("TTL {key}")).len() > 3);
+        }
+        play(client, &format!("MULTI -> +OK\nAPPEND alone x -> +QUEUED\nEXEC -> *[:{sum}]"));
+    }
+}
+
+#[test]
+fn other_mixes_with_a_homed_command_are_refused_before_anything_runs() {
+    let node = alone();
+    let mut client = connect(&node);
+    for mix in [
+        ["SET a 1", "INCR n"],
+        ["INCR n", "EXPIRE other 5"],
+        ["INCR n", "PEXPIRE n 1500"],
+        ["INCR n", "EXPIRE n 5 NX"],
+        ["SET a 1", "SET b 1 NX"],
+        ["RPUSH l 1", "LPOP l"],
+        ["ZADD z GT 1 m", "ZADD z 1 n"],
+    ] {
+        play(&mut client, &format!("MULTI -> +OK\n{} -> +QUEUED\n{} -> +QUEUED", mix[0], mix[1]));
+        play(&mut client, "EXEC -> -EXECABORT Transaction discarded because headcount answers this ..\nDBSIZE -> :0");
+    }
+    for refused in ["SUBSCRIBE a", "BLPOP a 0", "GET", "EVAL x 0"] {
+        play(
+            &mut client,
+            &format!("MULTI -> +OK\nSET a 1 -> +QUEUED\n{refused} -> -ERR ..\nEXEC -> -EXECABORT ..\nDBSIZE -> :0"),
+        );
+    }
+}
+
+#[test]
+fn no_reader_of_the_node_sees_half_a_transaction() {
+    let node = alone();
+    let [mut writer, mut reader] = [connect(&node), connect(&node)];
+    let presence = node.presence();
+    let writing = std::thread::spawn(move || {
+        for _ in 0..20 {
+            writer.send(format!("MULTI\r\nSET open 1\r\n{}DEL open\r\nEXEC\r\n", "SET pad 1\r\n".repeat(600)));
+            assert!((0..604).map(|_| writer.hear()).last().unwrap().ends_with("+OK :1]"));
+        }
+    });
+    while !writing.is_finished() {
+        assert_eq!(
+            (reader.ask("EXISTS open").as_str(), block_on(headcount::Presence::exists(&presence, "open"))),
+            (":0", Ok(0))
+        );
+    }
+    writing.join().unwrap();
+}

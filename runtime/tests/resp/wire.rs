@@ -1,0 +1,97 @@
+//! A client that shows replies as they are on the wire: `+OK`, `:1`, `"a"`, `$-1`, `*["a" :1]`.
+
+use std::fmt;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
+
+/// What nothing should take. Reaching it is a failure, so no test waits for it.
+pub(crate) const DEADLINE: Duration = Duration::from_mins(2);
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Frame {
+    Line(String),
+    Bulk(Vec<u8>),
+    Many(char, Vec<Frame>),
+}
+
+impl fmt::Display for Frame {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Line(line) => f.write_str(line),
+            Self::Bulk(bytes) => write!(f, "\"{}\"", bytes.escape_ascii()),
+            Self::Many(kind, all) => {
+                write!(f, "{kind}[{}]", all.iter().map(Self::to_string).collect::<Vec<_>>().join(" "))
+            }
+        }
+    }
+}
+
+impl Frame {
+    pub(crate) fn items(self) -> Vec<Self> {
+        if let Self::Many(_, items) = self { items } else { panic!("{self} is no array") }
+    }
+
+    pub(crate) fn text(self) -> String {
+        if let Self::Bulk(bytes) = self { String::from_utf8(bytes).unwrap() } else { panic!("{self} is no string") }
+    }
+}
+
+pub(crate) fn packed(words: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    let bulk = |word: &[u8]| [format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"].concat();
+    format!("*{}\r\n", words.len()).bytes().chain(words.iter().flat_map(|word| bulk(word.as_ref()))).collect()
+}
+
+pub(crate) struct Client<S = TcpStream>(pub(crate) BufReader<S>);
+
+impl Client {
+    pub(crate) fn at(address: SocketAddr) -> Self {
+        let stream = TcpStream::connect(address).unwrap();
+        stream.set_nodelay(true).unwrap();
+        stream.set_read_timeout(Some(DEADLINE)).unwrap();
+        stream.set_write_timeout(Some(DEADLINE)).unwrap();
+        Self(BufReader::with_capacity(1024, stream))
+    }
+}
+
+impl<S: Read + Write> Client<S> {
+    pub(crate) fn send(&mut self, bytes: impl AsRef<[u8]>) -> &mut Self {
+        self.0.get_mut().write_all(bytes.as_ref()).unwrap();
+        self
+    }
+
+    /// Sends a command whose words are separated by blanks.
+    pub(crate) fn tell(&mut self, line: &str) -> &mut Self {
+        self.send(packed(&line.split(' ').collect::<Vec<_>>()))
+    }
+
+    pub(crate) fn ask(&mut self, line: &str) -> String {
+        self.tell(line).hear()
+    }
+
+    pub(crate) fn hear(&mut self) -> String {
+        self.frame().map_or_else(|| "closed".to_owned(), |frame| frame.to_string())
+    }
+
+    /// The next reply; `None` when the connection has ended.
+    pub(crate) fn frame(&mut self) -> Option<Frame> {
+        let mut line = Vec::new();
+        if let Err(error) = self.0.read_until(b'\n', &mut line) {
+            assert_ne!(error.kind(), std::io::ErrorKind::WouldBlock, "no reply came");
+        }
+        let line = String::from_utf8_lossy(line.strip_suffix(b"\r\n")?).into_owned();
+        Some(match (line.chars().next().unwrap(), line[1..].parse::<usize>()) {
+            ('$' | '=', Ok(len)) => {
+                let mut bytes = vec![0; len + 2];
+                self.0.read_exact(&mut bytes).ok()?;
+                assert_eq!(bytes.split_off(len), b"\r\n");
+                Frame::Bulk(bytes)
+            }
+            (kind @ ('*' | '~' | '>' | '%'), Ok(len)) => {
+                let len = if kind == '%' { 2 * len } else { len };
+                Frame::Many(kind, (0..len).map(|_| self.frame()).collect::<Option<_>>()?)
+            }
+            _ => Frame::Line(line),
+        })
+    }
+}
