@@ -12,6 +12,7 @@ use std::ops::Deref;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use triomphe::{Arc, ThinArc};
 
 use crate::args::ArgBytes;
 use crate::raw::Raw;
@@ -23,9 +24,12 @@ pub struct Blob(Held);
 #[derive(Clone)]
 enum Held {
     Short(Length, [u8; Blob::INLINE]),
-    /// A thin pointer: one with a length would make every blob larger.
-    Long(Box<Box<[u8]>>),
+    /// A thin pointer: one with a length would make every blob larger. The length stands before the bytes, so that a
+    /// search waits for memory once.
+    Long(ThinArc<(), u8>),
 }
+
+type Thin = triomphe::HeaderSliceWithLengthProtected<(), u8>;
 
 /// How many bytes are in place. Not a number, so that the compiler knows which bytes it never is.
 #[derive(Clone, Copy)]
@@ -42,14 +46,20 @@ impl Blob {
     /// Bytes that need no allocation.
     pub(crate) const INLINE: usize = 15;
 
-    /// Becomes other bytes, in place when both are short.
+    /// Becomes other bytes, in place when both are short, or as long and no clone shares them.
     pub(crate) fn assign(&mut self, bytes: &[u8]) {
         match (&mut self.0, LENGTHS.get(bytes.len())) {
             (Held::Short(length, place), Some(new)) => {
                 place[..bytes.len()].copy_from_slice(bytes);
                 *length = *new;
             }
-            (Held::Long(held), None) if held.len() == bytes.len() => held.copy_from_slice(bytes),
+            (Held::Long(held), None) if held.slice.len() == bytes.len() => {
+                let rewrite =
+                    |held: &mut _| Arc::get_mut(held).map(|it: &mut Thin| it.slice_mut().copy_from_slice(bytes));
+                if held.with_arc_mut(rewrite).is_none() {
+                    *self = bytes.into();
+                }
+            }
             (Held::Short(..) | Held::Long(_), _) => *self = bytes.into(),
         }
     }
@@ -93,7 +103,7 @@ impl From<&[u8]> for Blob {
                 place[..bytes.len()].copy_from_slice(bytes);
                 Held::Short(*length, place)
             }
-            None => Held::Long(Box::new(bytes.into())),
+            None => Held::Long(ThinArc::from_header_and_slice((), bytes)),
         })
     }
 }
@@ -106,10 +116,11 @@ impl Default for Blob {
 
 impl Deref for Blob {
     type Target = [u8];
+    #[inline]
     fn deref(&self) -> &[u8] {
         match &self.0 {
             Held::Short(length, place) => &place[..*length as usize],
-            Held::Long(bytes) => bytes,
+            Held::Long(bytes) => &bytes.slice,
         }
     }
 }
@@ -179,7 +190,7 @@ mod tests {
             for other in &all {
                 let mut assigned = blob.clone();
                 assigned.assign(other);
-                assert_eq!(*assigned, other[..]);
+                assert_eq!((&*assigned, &*blob), (&other[..], &bytes[..]));
                 assert_eq!(blob.is(other), bytes == other);
             }
         }

@@ -17,8 +17,8 @@ const EXPIRY: usize = 200;
 const STRING: usize = 10;
 /// A place in the index of an owner's rows.
 const OWNED: usize = 110;
-/// What bytes on the heap take beyond themselves: a pointer to them and two allocations.
-const ALLOCATION: usize = 48;
+/// What bytes on the heap take beyond themselves: their length, a count of their holders, and an allocation.
+const ALLOCATION: usize = 32;
 
 /// A value of so many bytes, beyond those that a row has room for.
 pub(super) fn of_value(bytes: usize) -> usize {

@@ -211,10 +211,11 @@ impl Register {
 
     /// What readers see.
     pub(crate) fn view(&self, authors: &Authors) -> Option<View<'_>> {
-        if let [row @ Row { tag, .. }] = &*self.rows
-            && let Content::Value { value, .. } = row.content()
-        {
-            return authors.sees(tag).then_some(View::Bytes(value));
+        if let [row] = &*self.rows {
+            return authors.sees(&row.tag).then(|| match row.content() {
+                Content::Value { value, .. } => View::Bytes(value),
+                Content::Count(count) => View::Integer(count.total.saturating_sub(count.erased)),
+            });
         }
         let look = || self.look(authors);
         self.summary().map_or_else(look, |summary| summary.view(authors.sight(), look))

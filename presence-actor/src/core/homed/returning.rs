@@ -111,6 +111,9 @@ impl State {
         if self.node.is_none() {
             return Back::Place(element); // there never is another home
         }
+        if call.is_none() && element.origin == dot.origin && !self.keyspace.keep_spent {
+            return Back::Place(element); // this node has met no other, so no other has had the element
+        }
         let (call, is_had) = (call.unwrap_or((dot.origin, 0)), call.is_none());
         let known = self.homed.returning.taken.of(element).iter().filter(|known| known.dot != dot);
         let (same, others): (Vec<&Take>, Vec<&Take>) = known.partition(|known| self.is_same_call(known.call, call));
