@@ -147,6 +147,19 @@ async fn what_cannot_be_taken_is_counted_by_its_reason_and_the_rest_is_taken() {
 }
 
 #[tokio::test]
+async fn sorted_sets_of_whole_numbers_become_hashes_when_they_are_asked_for() {
+    let server = Server::start().await;
+    for [key, score] in [["wins", "-3"], ["times", "1.5"], ["endless", "inf"]] {
+        server.other(&["ZADD", key, "1e17", "bob", score, "ann"]).await;
+    }
+    let into = LocalPresence::new();
+    let report = run(&import(&server).sorted_sets(true), &into).await;
+    assert_eq!((report.copied(), report.refused[&Refusal::Fractions].count), (1, 2));
+    assert_eq!(into.hget("wins", "ann").await.unwrap().unwrap(), "-3");
+    assert_eq!(into.hget("wins", "bob").await.unwrap().unwrap(), "100000000000000000");
+}
+
+#[tokio::test]
 async fn a_second_run_adds_what_is_missing_and_doubles_nothing() {
     let server = Server::start().await;
     let commands: [&[&str]; 5] = [

@@ -156,6 +156,9 @@ pub(crate) struct ImportTask {
     /// Replace what the cluster holds under a key by what the Redis holds
     #[arg(long)]
     pub(crate) replace: bool,
+    /// Copy sorted sets of whole numbers too, as the hashes that rankings and Redis clients read
+    #[arg(long)]
+    pub(crate) sorted_sets: bool,
     /// Where to listen while copying, UDP and TCP alike [default: a free port of the address that reaches the seeds]
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) listen: Option<String>,

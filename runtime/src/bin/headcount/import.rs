@@ -40,7 +40,8 @@ pub(crate) async fn run(task: &ImportTask) -> Result<ExitCode, Failure> {
     let mut signals = Signals::new().map_err(|e| failure(format!("cannot listen for signals: {e}")))?;
     let config = load(task).map_err(failure)?;
     let redis = config.redis_options_at(&task.from).map_err(failure)?;
-    let mut import = Import::from(redis).limits(config.presence_limits()).replace(task.replace);
+    let mut import =
+        Import::from(redis).limits(config.presence_limits()).replace(task.replace).sorted_sets(task.sorted_sets);
     if let Some(pattern) = &task.pattern {
         import = import.pattern(pattern.as_bytes());
     }

@@ -56,6 +56,7 @@ pub struct Import {
     pattern: Option<Vec<u8>>,
     limits: Limits,
     replace: bool,
+    sorted_sets: bool,
 }
 
 /// Why an import ended before it was done.
@@ -72,7 +73,13 @@ pub struct ImportError {
 impl From<RedisBuilder> for Import {
     fn from(redis: RedisBuilder) -> Self {
         let timeout = redis.timeouts.command.max(COMMAND_TIMEOUT);
-        Self { redis: redis.command_timeout(timeout), pattern: None, limits: Limits::default(), replace: false }
+        Self {
+            redis: redis.command_timeout(timeout),
+            pattern: None,
+            limits: Limits::default(),
+            replace: false,
+            sorted_sets: false,
+        }
     }
 }
 
@@ -99,6 +106,13 @@ impl Import {
     /// Whether to remove what is in a key's way. Default: no; such keys are [refused](Refusal::Occupied).
     pub fn replace(mut self, replace: bool) -> Self {
         self.replace = replace;
+        self
+    }
+
+    /// Whether to copy a sorted set whose scores are whole numbers, as the hash that a [`Ranking`](crate::Ranking) and
+    /// the Redis protocol read. Default: no; such keys are [refused](Refusal::ForeignType).
+    pub fn sorted_sets(mut self, copy: bool) -> Self {
+        self.sorted_sets = copy;
         self
     }
 
@@ -156,7 +170,8 @@ impl Import {
         progress: &mut impl FnMut(&ImportReport),
         take: impl AsyncFn(&[u8], Found) -> Result<Outcome, Error>,
     ) -> Result<(), Error> {
-        let source = Source::connect(&self.redis, self.pattern.as_deref(), &self.limits).await?;
+        let mut source = Source::connect(&self.redis, self.pattern.as_deref(), &self.limits).await?;
+        source.takes_sorted_sets = self.sorted_sets;
         report.total = source.total().await?;
         progress(report);
         let mut cursor = Bytes::from_static(b"0");

@@ -52,6 +52,9 @@ pub enum Refusal {
     /// It is a hash of which some fields expire by themselves; here a hash expires as a whole.
     #[error("a hash whose fields expire one by one; headcount's hashes expire as a whole")]
     ExpiringFields,
+    /// It is a sorted set with a score that is no whole number.
+    #[error("a sorted set with a score that is no whole number")]
+    Fractions,
 }
 
 impl ImportReport {

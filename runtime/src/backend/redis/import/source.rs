@@ -105,6 +105,7 @@ pub(super) struct Source<'a> {
     /// As Redis is asked for it; nothing is all keys.
     pattern: Option<Vec<u8>>,
     limits: &'a Limits,
+    pub(super) takes_sorted_sets: bool,
 }
 
 impl<'a> Source<'a> {
@@ -122,7 +123,16 @@ impl<'a> Source<'a> {
         let pattern = pattern.or(all).map(|pattern| [&escape_glob(prefix), pattern].concat());
         let command_timeout = options.timeouts.command;
         let has_lasting_fields = AtomicBool::new(false);
-        let source = Self { connection, address, command_timeout, has_lasting_fields, prefix, pattern, limits };
+        let source = Self {
+            connection,
+            address,
+            command_timeout,
+            has_lasting_fields,
+            prefix,
+            pattern,
+            limits,
+            takes_sorted_sets: false,
+        };
         source.refuse_cluster().await?;
         Ok(source)
     }
@@ -203,6 +213,11 @@ impl<'a> Source<'a> {
                     Ok(Content::Hash(fields))
                 }
                 b"list" => Ok(Content::List(reply::texts(self.about("LRANGE", key, &["0", "-1"]).await?)?)),
+                b"zset" if self.takes_sorted_sets => {
+                    let scores = redis::from_redis_value(self.about("ZRANGE", key, &["0", "-1", "WITHSCORES"]).await?);
+                    let scores = scores.map_err(|_| Fault::Strange("to ZRANGE".into()))?;
+                    as_hash(scores).map(Content::Hash).ok_or(Found::Refused(Refusal::Fractions))
+                }
                 b"none" => Err(Found::Gone),
                 other => Err(Found::Refused(Refusal::ForeignType(String::from_utf8_lossy(other).into_owned()))),
             })
@@ -264,6 +279,12 @@ impl<'a> Source<'a> {
     fn error(&self, fault: Fault) -> Error {
         fault.into_error(&self.address)
     }
+}
+
+/// A sorted set as a hash, if all its scores are whole numbers.
+fn as_hash(scores: Vec<(Vec<u8>, f64)>) -> Option<BTreeMap<Bytes, Bytes>> {
+    let whole = |score: f64| (score.fract() == 0.0 && score.abs() < i64::MAX as f64).then_some(score as i64);
+    scores.into_iter().map(|(member, score)| Some((member.into(), whole(score)?.to_string().into()))).collect()
 }
 
 /// What an error says of one key, when it is not about everything.
