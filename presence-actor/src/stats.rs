@@ -48,6 +48,8 @@ pub struct Stats {
     pub resp_commands: u64,
     /// Counter: connections of the Redis protocol that were refused, or closed for a fault of their client.
     pub resp_dropped: u64,
+    /// Counter: logins of Redis clients with a wrong user or password.
+    pub resp_wrong_logins: u64,
     /// Counter: operations written here.
     pub local_ops: u64,
     /// Counter: operations of peers applied here.

@@ -98,5 +98,7 @@ pub(crate) fn of(NodeStats { presence, cluster }: &NodeStats) -> Vec<Count> {
         resp_commands = presence.resp_commands => headcount_resp_commands_total "Commands of Redis clients.",
         resp_dropped = presence.resp_dropped => headcount_resp_dropped_total
             "Redis clients that were refused, or disconnected for garbage or for not reading.",
+        resp_wrong_logins = presence.resp_wrong_logins => headcount_resp_wrong_logins_total
+            "Logins of Redis clients with a wrong user or password.",
     }
 }

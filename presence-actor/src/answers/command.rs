@@ -49,7 +49,7 @@ pub enum HomedCommand {
 }
 
 impl HomedCommand {
-    pub(crate) fn key(&self) -> &Blob {
+    pub fn key(&self) -> &Blob {
         match self {
             Self::Pop { key, .. }
             | Self::SetNx { key, .. }

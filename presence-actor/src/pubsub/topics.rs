@@ -107,7 +107,11 @@ impl Topics {
     /// Tells the subscribers of a topic that so many of its messages are missing; without a topic, all that some may
     /// be.
     pub(crate) fn tell_missed(&self, topic: Option<&[u8]>, count: u64) {
-        let Some(topic) = topic else { return self.tell_gap() };
+        let Some(topic) = topic else {
+            let listeners = self.audiences.iter().flat_map(|(_, _, audience)| audience.listeners.values());
+            listeners.for_each(|listener| listener.miss());
+            return self.tell_gap();
+        };
         for (_, audience) in self.audiences_of(topic) {
             for subscriber in &audience.subscribers {
                 subscriber.mailbox.push(Event::Gap { missed: Some(count) });
@@ -256,5 +260,34 @@ impl Topics {
             audience.listeners.len()
         };
         self.audiences_of(topic).map(pass).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use super::*;
+
+    #[test]
+    fn a_listener_is_told_of_lost_messages_whose_topics_are_unknown() {
+        #[derive(Debug, Default)]
+        struct Ear(AtomicBool);
+
+        impl Listener for Ear {
+            fn hear(&self, _: &mut Passing<'_>) {}
+
+            fn miss(&self) {
+                self.0.store(true, Ordering::Relaxed);
+            }
+        }
+
+        let (mut topics, ear) = (Topics::new(0), Arc::new(Ear::default()));
+        topics.add_listener(Kind::Topic, b"news", Arc::clone(&ear) as _);
+        topics.tell_missed(Some(b"other"), 1);
+        topics.tell_gap();
+        assert!(!ear.0.load(Ordering::Relaxed));
+        topics.tell_missed(None, 1);
+        assert!(ear.0.load(Ordering::Relaxed));
     }
 }

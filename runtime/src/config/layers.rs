@@ -150,7 +150,10 @@ impl Layers {
 }
 
 fn unknown_key(key: String, at: Source) -> ConfigError {
-    let advice = Advice::for_name(&key, SETTINGS.iter().map(|setting| setting.key.to_owned()));
+    // `resp.port` is near `redis.port`, which is about something else.
+    let table = key.split_inclusive('.').next().filter(|table| table.strip_suffix('.').is_some_and(is_table));
+    let near = SETTINGS.iter().filter(|setting| setting.key.starts_with(table.unwrap_or_default()));
+    let advice = Advice::for_name(&key, near.map(|setting| setting.key.to_owned()));
     ConfigError::UnknownKey { at, key, advice }
 }
 

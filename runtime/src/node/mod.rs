@@ -205,6 +205,7 @@ impl Node {
         presence.resp_connections = self.resp.connections.load(Ordering::Relaxed);
         presence.resp_commands = self.resp.commands.load(Ordering::Relaxed);
         presence.resp_dropped = self.resp.dropped.load(Ordering::Relaxed);
+        presence.resp_wrong_logins = self.resp.wrong_logins.load(Ordering::Relaxed);
         NodeStats { presence, cluster: self.view.cluster.lock().clone() }
     }
 

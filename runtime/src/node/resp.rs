@@ -12,6 +12,7 @@ pub(crate) struct RespFigures {
     pub(crate) connections: AtomicUsize,
     pub(crate) commands: AtomicU64,
     pub(crate) dropped: AtomicU64,
+    pub(crate) wrong_logins: AtomicU64,
 }
 
 impl Node {

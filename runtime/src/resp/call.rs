@@ -33,8 +33,6 @@ pub(super) struct Call<'a, S> {
 /// The rest of a command. It runs without the lock, and no later command of its client begins before it has ended.
 pub(super) struct Later {
     pub(super) reply: LocalBoxFuture<'static, Replies>,
-    /// Whether it may wait for ever, so that it ends with its client's input.
-    pub(super) blocks: bool,
     /// Whether it is the only command of a transaction.
     pub(super) is_in_array: bool,
 }
@@ -52,7 +50,7 @@ impl Later {
             out.settle(0, outcome);
             out
         };
-        Self { reply: Box::pin(reply), blocks: false, is_in_array: false }
+        Self { reply: Box::pin(reply), is_in_array: false }
     }
 }
 

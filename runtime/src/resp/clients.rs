@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Waker;
 
 use bytes::Bytes;
@@ -33,6 +33,8 @@ pub(super) struct Client {
     /// The address that it has called; `None` on a Unix socket.
     pub(super) to: Option<SocketAddr>,
     pub(super) since: Instant,
+    /// Whether it waits for an element and has none yet.
+    pub(super) is_blocked: AtomicBool,
     pub(super) about: Mutex<About>,
     inbox: Mutex<Inbox>,
     max_unread_bytes: usize,
@@ -47,7 +49,6 @@ pub(super) struct About {
     pub(super) library_version: String,
     /// To channels, patterns and shard channels.
     pub(super) subscriptions: [usize; 3],
-    pub(super) is_blocked: bool,
 }
 
 #[derive(Debug, Default)]
@@ -95,12 +96,16 @@ impl Clients {
 
 impl Client {
     pub(super) fn new(id: u64, from: Option<SocketAddr>, to: Option<SocketAddr>, max_unread_bytes: usize) -> Self {
-        let (about, inbox) = Default::default();
-        Self { id, from, to, since: Instant::now(), about, inbox, max_unread_bytes }
+        let (is_blocked, about, inbox) = Default::default();
+        Self { id, from, to, since: Instant::now(), is_blocked, about, inbox, max_unread_bytes }
     }
 
     pub(super) fn from(&self) -> String {
         self.from.map_or_else(|| "unix:0".to_owned(), |from| from.to_string())
+    }
+
+    pub(super) fn is_blocked(&self) -> bool {
+        self.is_blocked.load(Ordering::Relaxed)
     }
 
     pub(super) fn protocol(&self) -> Protocol {
@@ -177,7 +182,7 @@ fn encode(protocol: Protocol, topic: &[u8], pattern: Option<&[u8]>, payload: &[u
 impl Default for About {
     fn default() -> Self {
         let (name, library, library_version, subscriptions) = Default::default();
-        Self { name, user: DEFAULT_USER.to_owned(), library, library_version, subscriptions, is_blocked: false }
+        Self { name, user: DEFAULT_USER.to_owned(), library, library_version, subscriptions }
     }
 }
 

@@ -90,8 +90,11 @@ impl Connection<'_> {
         for _ in 0..ROUNDS {
             self.collect(context)?;
             let has_read = self.read(context)?;
-            let has_worked = self.work() | self.session.poll_waits(context);
-            if has_worked | self.write(context)? {
+            if !self.is_reading {
+                self.session.abandon_blocked();
+            }
+            let (has_worked, was_held) = (self.work(), self.session.is_unconfirmed());
+            if has_worked | self.session.poll_waits(context) | self.write(context, was_held)? {
                 self.active = Instant::now();
             } else if self.is_done() {
                 return Poll::Ready(Ok(()));
@@ -111,14 +114,11 @@ impl Connection<'_> {
             Some(End::Slow) => return Err(Cut::Because("read its messages too slowly (resp.max_unread_bytes)")),
             Some(End::Missed) => return Err(Cut::Because("missed messages that another node had no room for")),
         }
-        if !self.is_reading {
-            self.session.abandon_blocked();
-        }
         Ok(())
     }
 
     fn read(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
-        let is_held_up = self.session.is_clogged() || self.session.is_blocked();
+        let is_held_up = self.session.is_clogged() || self.session.client.is_blocked();
         let most = if is_held_up { self.session.bounds().bytes } else { LARGE_BYTES };
         if !self.is_reading || self.session.is_over || !self.is_hungry && self.requests.backlog() >= most {
             return Ok(false);
@@ -140,9 +140,11 @@ impl Connection<'_> {
         has_worked
     }
 
-    fn write(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
+    /// Writes when the session has no more to add. What was held back goes at once: the next `SUBSCRIBE` would hold it
+    /// again.
+    fn write(&mut self, context: &mut Context<'_>, was_held: bool) -> io::Result<bool> {
         let has_more = !self.is_hungry && self.session.may_work() && self.session.out.output.len() < LARGE_BYTES;
-        if has_more || self.session.is_unconfirmed() {
+        if has_more && !was_held || self.session.is_unconfirmed() {
             return Ok(false);
         }
         let (output, mut has_written) = (&mut self.session.out.output, false);
@@ -172,8 +174,8 @@ impl Connection<'_> {
     /// When the connection ends unless something happens, and why.
     fn deadline(&self) -> Option<(Instant, Cut)> {
         let (session, idle) = (&self.session, self.session.door.settings.idle_timeout);
-        if !session.is_admitted {
-            return Some((session.client.since + PATIENCE, Cut::Because("did not log in within 10 s")));
+        if let Some(since) = session.stranger_since {
+            return Some((since + PATIENCE, Cut::Because("did not log in within 10 s")));
         }
         if session.is_clogged() || self.is_ending() {
             return Some((self.active + PATIENCE, Cut::Because("did not read its replies (resp.max_unread_bytes)")));

@@ -28,7 +28,7 @@ mod transaction;
 mod users;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use headcount_presence::{ClusterPresence, Limits};
@@ -60,6 +60,7 @@ struct Door {
     clients: Clients,
     orders: Orders,
     opened: Instant,
+    is_parting: AtomicBool,
 }
 
 impl Door {
@@ -74,6 +75,7 @@ impl Door {
             clients: Clients::default(),
             orders: Orders::default(),
             opened: Instant::now(),
+            is_parting: AtomicBool::new(false),
         }
     }
 
@@ -82,6 +84,13 @@ impl Door {
         let count = self.node.resp.dropped.fetch_add(1, Ordering::Relaxed) + 1;
         if count.is_power_of_two() {
             tracing::warn!(node = %self.node.me().node, count, "a Redis client was disconnected: {client} {why}");
+        }
+    }
+
+    fn note_wrong_login(&self, client: &str) {
+        let count = self.node.resp.wrong_logins.fetch_add(1, Ordering::Relaxed) + 1;
+        if count.is_power_of_two() {
+            tracing::warn!(node = %self.node.me().node, count, "a Redis client gave a wrong user or password: {client}");
         }
     }
 }
@@ -109,6 +118,7 @@ impl OpenDoor {
 
     /// Takes no more clients, and lets each connection end once it has answered what it has received.
     pub(crate) async fn part(&mut self) {
+        self.door.is_parting.store(true, Ordering::Relaxed);
         self.tasks.shutdown().await;
         for client in self.door.clients.all() {
             client.end(End::Parting);

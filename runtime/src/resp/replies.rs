@@ -97,6 +97,14 @@ impl Replies {
     }
 
     #[inline]
+    fn check_room(&self, bytes: usize) -> Outcome {
+        if self.output.len() + bytes > MAX_REPLY_BYTES {
+            return Err("ERR the reply is over the limit of 512 MiB; ask for less at a time".into());
+        }
+        Ok(())
+    }
+
+    #[inline]
     fn line(&mut self, kind: u8, number: impl itoa::Integer) -> &mut Self {
         self.output.tail.push(kind);
         self.raw(itoa::Buffer::new().format(number).as_bytes()).raw(b"\r\n")
@@ -153,9 +161,7 @@ short! {
 impl Reply for &[u8] {
     #[inline]
     fn write(self, out: &mut Replies) -> Outcome {
-        if out.output.len() + self.len() > MAX_REPLY_BYTES {
-            return Err("ERR the reply is over the limit of 512 MiB; ask for less at a time".into());
-        }
+        out.check_room(self.len())?;
         out.output.tail.reserve(self.len() + 16);
         out.line(b'$', self.len()).raw(self).raw(b"\r\n");
         Ok(())
@@ -219,6 +225,7 @@ impl<T: Reply> Reply for Option<T> {
 
 impl<T: Reply> Reply for Vec<T> {
     fn write(self, out: &mut Replies) -> Outcome {
+        out.check_room(self.len())?;
         out.array(self.len()).each(self)
     }
 }

@@ -95,7 +95,7 @@ impl Requests {
         if self.has_whole() {
             return Ok(());
         }
-        self.words.drain(..std::mem::take(&mut self.first_word));
+        self.drop_done();
         while self.malformed.is_none() && self.whole.len() < bounds.requests {
             match self.parse_one(bounds) {
                 Ok(true) => self.end_request(),
@@ -195,13 +195,13 @@ impl Requests {
 
     /// Lets go of the requests that were carried out, once that moves no more bytes than it frees.
     fn drop_done(&mut self) {
+        self.words.drain(..std::mem::take(&mut self.first_word));
         if self.begun == 0 || self.begun < self.backlog() {
             return;
         }
         let done = std::mem::take(&mut self.begun);
         self.bytes.drain(..done);
         self.at -= done;
-        self.words.drain(..std::mem::take(&mut self.first_word));
         self.words.iter_mut().for_each(|word| *word = word.start - done..word.end - done);
         if self.bytes.is_empty() && self.bytes.capacity() > 2 * LARGE_BYTES {
             (self.bytes, self.words) = Default::default();

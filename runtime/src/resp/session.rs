@@ -6,11 +6,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures::future::LocalBoxFuture;
 use headcount_cluster::WallMs;
 use headcount_presence::core::State;
 use rand::rngs::SmallRng;
+use tokio::time::Instant;
 
 use super::Door;
 use super::call::{Args, Call, Later};
@@ -26,6 +28,9 @@ use super::transaction::{self, Transaction};
 /// Commands under one hold of the lock.
 const SLICE: usize = 256;
 
+/// Time after which a client lets the others of its thread go on.
+const TURN: Duration = Duration::from_millis(1);
+
 /// What is taken of a client that has not logged in. Its next request is parsed only after `AUTH` has been answered.
 const OF_STRANGERS: Bounds = Bounds { requests: 1, words: 10, bytes: 16 * 1024, name: "before AUTH" };
 
@@ -33,7 +38,8 @@ pub(super) struct Session {
     pub(super) door: Arc<Door>,
     pub(super) client: Arc<Client>,
     pub(super) out: Replies,
-    pub(super) is_admitted: bool,
+    /// Since when the client has to log in; `None` once it has, or need not.
+    pub(super) stranger_since: Option<Instant>,
     /// Whether it takes no further request.
     pub(super) is_over: bool,
     pub(super) transaction: Option<Transaction>,
@@ -51,7 +57,7 @@ impl Session {
             door: Arc::clone(door),
             client: Arc::clone(client),
             out: Replies::default(),
-            is_admitted: door.users.is_open(),
+            stranger_since: (!door.users.is_open()).then_some(client.since),
             is_over: false,
             transaction: None,
             subscriptions: Subscriptions::new(door, client),
@@ -62,21 +68,21 @@ impl Session {
         }
     }
 
+    pub(super) fn is_admitted(&self) -> bool {
+        self.stranger_since.is_none()
+    }
+
     pub(super) fn bounds(&self) -> Bounds {
         let limits = &self.door.limits;
         // Room for names and lengths, so that a command just beyond a limit gets that limit's error.
         let bytes = limits.max_message_bytes.max(limits.max_command_bytes) + 16 * 1024 * 1024;
         let of_users = Bounds { requests: SLICE, words: 1 << 20, bytes, name: "in one command" };
-        if self.is_admitted { of_users } else { OF_STRANGERS }
+        if self.is_admitted() { of_users } else { OF_STRANGERS }
     }
 
     /// Whether so much waits for the client that it has to read first.
     pub(super) fn is_clogged(&self) -> bool {
-        self.out.output.len() > if self.is_admitted { self.door.settings.max_unread_bytes } else { LARGE_BYTES }
-    }
-
-    pub(super) fn is_blocked(&self) -> bool {
-        self.later.as_ref().is_some_and(|later| later.blocks)
+        self.out.output.len() > if self.is_admitted() { self.door.settings.max_unread_bytes } else { LARGE_BYTES }
     }
 
     pub(super) fn is_unconfirmed(&self) -> bool {
@@ -97,7 +103,7 @@ impl Session {
 
     /// Ends the session if a pop blocks it. An element that is on its way goes back to its list.
     pub(super) fn abandon_blocked(&mut self) {
-        self.is_over |= self.later.take_if(|later| later.blocks).is_some();
+        self.is_over |= self.later.take_if(|_| self.client.is_blocked()).is_some();
     }
 
     /// Lets what waits for other nodes go on. Returns whether anything has ended.
@@ -107,9 +113,6 @@ impl Session {
         let Poll::Ready(mut reply) = later.reply.as_mut().poll(context) else { return is_confirmed };
         if later.is_in_array {
             self.out.array(1);
-        }
-        if later.blocks {
-            self.client.about.lock().is_blocked = false;
         }
         self.out.output.append(&mut reply.output);
         self.later = None;
@@ -124,8 +127,11 @@ impl Session {
             self.is_over = true;
             return true;
         }
-        let mut done = 0;
+        let (mut done, mut began) = (0, None);
         while self.may_go_on() && requests.has_whole() {
+            if done > 0 && began.get_or_insert_with(Instant::now).elapsed() > TURN {
+                break;
+            }
             done += self.work_on_next(requests);
         }
         self.door.node.resp.commands.fetch_add(done, Ordering::Relaxed);
@@ -166,7 +172,7 @@ impl Session {
         if !command.takes(args) {
             return Err(Refusal::arity(command.name));
         }
-        if !self.is_admitted && !command.is(Traits::BEFORE_AUTH) {
+        if !self.is_admitted() && !command.is(Traits::BEFORE_AUTH) {
             return Err("NOAUTH Authentication required.".into());
         }
         if self.is_only_listening() && !command.is(Traits::WHILE_SUBSCRIBED) {
@@ -176,9 +182,9 @@ impl Session {
         self.is_node_ready = self.is_node_ready || self.door.node.is_ready();
         if !self.is_node_ready && !command.is(Traits::WHILE_LOADING) {
             // Some clients know the error by these first words.
-            return Err(
-                "LOADING Redis is loading the dataset in memory: this node has not joined its cluster yet".into()
-            );
+            let why =
+                self.door.node.shortfall().map_or("has not joined its cluster yet".to_owned(), |why| why.to_string());
+            return Err(format!("LOADING Redis is loading the dataset in memory: this node {why}").into());
         }
         Ok(command)
     }
@@ -226,7 +232,7 @@ impl Session {
         loop {
             let Some(words) = requests.front() else { break };
             if done > 0 {
-                let is_plain = |next: &&Command| fits(next) && next.takes(&words[1..]) && !next.is(Traits::ORDERED);
+                let is_plain = |next: &&Command| fits(next) && next.takes(&words[1..]) && !next.is(Traits::LONG);
                 let next = if command.is_named(words[0]) { Some(command) } else { commands::find(words[0]) };
                 let Some(next) = next.filter(is_plain).filter(|_| self.may_go_on()) else { break };
                 command = next;
@@ -235,6 +241,9 @@ impl Session {
             drop(words);
             requests.pop();
             done += 1;
+            if command.is(Traits::LONG) {
+                break;
+            }
         }
         done
     }
@@ -267,7 +276,7 @@ impl Session {
     }
 
     /// Leaves the rest of a command for later.
-    pub(super) fn wait_for(&mut self, rest: impl AsyncFnOnce(&Door, &mut Replies) -> Outcome + 'static) -> &mut Later {
-        self.later.insert(Later::new(&self.door, self.out.protocol, rest))
+    pub(super) fn wait_for(&mut self, rest: impl AsyncFnOnce(&Door, &mut Replies) -> Outcome + 'static) {
+        self.later = Some(Later::new(&self.door, self.out.protocol, rest));
     }
 }

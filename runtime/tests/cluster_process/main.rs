@@ -62,3 +62,7 @@ mod server;
 mod switched_off;
 mod upgrade;
 mod usage;
+#[cfg(feature = "resp")]
+#[allow(dead_code)] // the tests of the Redis protocol use more of it
+#[path = "../resp/wire.rs"]
+mod wire;

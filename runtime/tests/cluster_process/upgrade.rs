@@ -78,3 +78,37 @@ fn a_released_node_gets_rows_of_forgotten_origins_and_applies_their_fold() {
     assert!(old.ask("STATS").contains(&"rows:3".to_owned()), "the sum, the step, and the keeper's name");
     assert_eq!(old.ask("DIGEST"), new.ask("DIGEST"));
 }
+
+#[cfg(feature = "resp")]
+#[test]
+#[ignore = "needs HEADCOUNT_RELEASED, the released program"]
+fn redis_clients_work_beside_a_released_node_which_is_asked_only_what_it_knows() {
+    let plan = Plan::new("old").program(released());
+    let mut old = plan.start();
+    let mut new = Plan::new("new").seeds([&plan]).flags(&["--resp-listen", "127.0.0.1:0"]).spawn();
+    let mut client = crate::wire::Client::at(new.ready().split_once(" resp=").unwrap().1.parse().unwrap());
+    let mut refused = 0;
+    for key in 0..20 {
+        assert_eq!(client.ask(&format!("INCR n{key}")), ":1");
+        assert_eq!(client.ask(&format!("SET lock{key} me NX PX 600000")), "+OK");
+        assert_eq!(client.ask(&format!("DELEX lock{key} IFEQ me")), ":1");
+        let appended = client.ask(&format!("APPEND s{key} x"));
+        refused += usize::from(appended.contains("it runs an older release"));
+        if appended == ":1" {
+            old.eventually_shows(&format!("GET s{key}"), &["\"x\""]);
+        }
+    }
+    assert!((1..20).contains(&refused), "{refused}");
+    for line in ["RPUSH l a b c", "LTRIM l 1 -1", "ZADD z 1 m"] {
+        client.ask(line);
+    }
+    old.eventually_shows("LRANGE l 0 -1", &["\"b\"", "\"c\""]);
+    old.ask("SUBSCRIBE news");
+    assert_eq!(client.ask("PUBLISH news counted"), ":1");
+    assert_eq!(old.message(), r#"message news "counted""#);
+    client.ask("SUBSCRIBE chat");
+    old.ask("PUBLISH chat hello");
+    assert_eq!(client.hear(), r#"*["message" "chat" "hello"]"#);
+    assert!(new.ask("STATS").contains(&"links_lost:0".to_owned()));
+    assert_eq!(old.ask("DIGEST"), new.ask("DIGEST"));
+}

@@ -16,6 +16,7 @@ fn settings_that_cannot_work_are_refused_without_showing_a_password() {
         ("password = ''", "`resp.password` is empty"),
         ("users = ['secret']", "each as \"user:password\""),
         ("users = 'web:secret'", "a list of strings"),
+        ("port = 6379", "resp.listen"),
         ("tls_key = 'key.pem'", "together with `resp.tls_certificate`"),
     ] {
         let error = Layers::new().text("a.toml", &format!("[resp]\n{settings}")).and_then(Layers::finish).unwrap_err();
@@ -61,6 +62,8 @@ fn a_client_does_nothing_before_its_login_or_after_a_reset() {
     client.send([b"AUTH open\r\n", &large[..]].concat());
     assert_eq!([client.hear(), client.hear()], ["+OK", "+OK"]);
     assert_eq!(connect(&node).hear(), "closed", "a client that never logs in");
+    play(&mut client, "RESET -> +RESET\nAUTH open -> +OK");
+    assert_eq!(node.stats().presence.resp_wrong_logins, 3);
 }
 
 #[test]

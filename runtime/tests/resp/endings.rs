@@ -69,3 +69,26 @@ fn a_client_that_ends_its_half_still_gets_all_answers() {
     client.0.get_ref().shutdown(std::net::Shutdown::Write).unwrap();
     assert_eq!(std::iter::from_fn(|| client.frame()).count(), 20);
 }
+
+#[test]
+fn a_long_pop_that_its_node_cuts_short_answers_with_all_that_it_has_taken() {
+    let [leaving, b, _c] = three();
+    let (mut client, elements) = (connect(&b), " x".repeat(10_000));
+    let mut poppers = ["p", "q", "r"].map(|key| (key, connect(&leaving)));
+    for (key, popper) in &mut poppers {
+        popper.tell(&format!("BLMPOP 0 1 {key} LEFT COUNT 99999"));
+    }
+    until_blocked(&leaving, 3);
+    client.tell("MULTI");
+    for key in ["p", "q", "r"].repeat(5) {
+        client.tell(&format!("RPUSH {key}{elements}"));
+    }
+    client.tell("EXEC");
+    (0..17).for_each(|_| drop(client.frame()));
+    until_blocked(&leaving, 0);
+    block_on(leaving.leave());
+    for (key, mut popper) in poppers {
+        let taken = popper.frame().expect("an answer").items().pop().unwrap().items().len();
+        until("the rest is there", || client.ask(&format!("LLEN {key}")) == format!(":{}", 50_000 - taken));
+    }
+}

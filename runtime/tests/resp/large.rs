@@ -95,3 +95,13 @@ fn draws_reach_every_member_and_repeat_none_unless_asked_to() {
     }
     assert_eq!(client.ask("SCARD s"), ":10");
 }
+
+#[test]
+fn a_pop_with_a_count_takes_no_more_than_its_reply_can_hold() {
+    let node = alone();
+    let (mut client, element) = (connect(&node), vec![0; 1 << 20]);
+    (0..200).for_each(|_| drop(block_on(node.presence().rpush("big", [&element[..]]))));
+    let taken = client.tell("LPOP big 200").frame().unwrap().items().len();
+    assert!((128..200).contains(&taken), "{taken}");
+    assert_eq!(client.ask("LLEN big"), format!(":{}", 200 - taken));
+}

@@ -129,6 +129,8 @@ pub(crate) struct Calls {
     pub(crate) told: u64,
     /// Whether any call was answered by a peer's operation since.
     answered_elsewhere: bool,
+    /// Whether any peer is `unfenced`.
+    pub(super) has_unfenced: bool,
 }
 
 impl Calls {
@@ -456,6 +458,10 @@ impl State {
     fn take_answer(&mut self, number: u64, Record { dot, answer, taken }: Record, back: Back) {
         self.homed.calls.awaited.remove(&(number, dot.origin));
         self.homed.calls.answered_elsewhere = true;
+        if let Some(home) = self.peers.get_mut(dot.origin) {
+            home.unfenced = home.unfenced.max(Some(dot.seq));
+            self.homed.calls.has_unfenced = true;
+        }
         if self.is_waiting(number) {
             self.carried(number, Carried { answer, dot: Some(dot) }, back);
         } else if let (Some(taken), Answer::Value(value)) = (taken, answer) {

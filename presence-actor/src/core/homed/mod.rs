@@ -15,6 +15,7 @@
 mod agreement;
 mod calls;
 mod discarding;
+mod fence;
 mod home;
 mod leaving;
 mod parking;

@@ -74,6 +74,8 @@ pub(crate) struct Peer {
     pub(crate) retired: BTreeMap<Origin, u64>,
     /// The last of this node's operations that the peer says it has applied.
     pub(crate) applied: u64,
+    /// What it has last written as a home for this node, unless a message has waited for that.
+    pub(crate) unfenced: Option<u64>,
     pub(crate) outbox: Outbox,
 }
 
@@ -119,6 +121,7 @@ impl Peer {
             vector: BTreeMap::new(),
             retired: BTreeMap::new(),
             applied: 0,
+            unfenced: None,
             outbox: Outbox::default(),
         }
     }

@@ -63,7 +63,8 @@ impl Served for Clustered {
             ReadyBy::Synchronised { peer } => format!("synchronised({peer})"),
             ReadyBy::Alone { .. } => "alone".to_owned(),
         };
-        Ok(format!("{} {} cluster={} members={} by={by}", me.node, me.addr, self.cluster, others + 1))
+        let resp = self.node.resp_address().map(|address| format!(" resp={address}")).unwrap_or_default();
+        Ok(format!("{} {} cluster={} members={} by={by}{resp}", me.node, me.addr, self.cluster, others + 1))
     }
 
     async fn stopped(&self) -> String {

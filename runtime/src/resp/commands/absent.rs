@@ -48,7 +48,10 @@ const ABSENT: &[(&str, &str)] = &[
     ),
     ("bgsave bgrewriteaof lastsave", "a node with data_dir writes its file by itself. SAVE waits for it"),
     ("shutdown", "a node leaves on SIGTERM"),
-    ("monitor debug object memory slowlog latency", "use INFO, `headcount ask ADDRESS STATS`, or the node's page"),
+    (
+        "monitor debug object memory slowlog latency stats members",
+        "use INFO, the node's page, or `headcount ask ADDRESS STATS` with the address of `listen`",
+    ),
 ];
 
 /// The error for a name that the table lacks.

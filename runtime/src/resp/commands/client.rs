@@ -87,12 +87,12 @@ pub(super) fn is_subscriber(about: &About) -> bool {
 
 fn line(client: &Client) -> String {
     let about = client.about.lock().clone();
-    let flags = match (about.is_blocked, is_subscriber(&about)) {
+    let flags = match (client.is_blocked(), is_subscriber(&about)) {
         (true, _) => 'b',
         (false, true) => 'P',
         (false, false) => 'N',
     };
-    let About { name, user, library, library_version, subscriptions: [channels, patterns, shards], .. } = about;
+    let About { name, user, library, library_version, subscriptions: [channels, patterns, shards] } = about;
     format!(
         "id={} addr={} laddr={} name={name} age={} flags={flags} db=0 sub={channels} psub={patterns} \
          ssub={shards} user={user} resp={} lib-name={library} lib-ver={library_version}\n",

@@ -1,6 +1,7 @@
 //! What clients send to begin and to end a connection.
 
 use headcount_presence::integer::integer;
+use tokio::time::Instant;
 
 use super::client::label;
 use super::words::Options;
@@ -30,7 +31,7 @@ pub(super) fn hello(session: &mut Session, args: Args<'_>) -> Outcome {
     if let Some((user, password)) = login {
         log_in(session, user, password)?;
     }
-    if !session.is_admitted {
+    if !session.is_admitted() {
         return Err("NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> \
                     AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol \
                     version at the same time"
@@ -66,9 +67,10 @@ pub(super) fn auth(session: &mut Session, args: Args<'_>) -> Outcome {
 
 fn log_in(session: &mut Session, user: &[u8], password: &[u8]) -> Outcome {
     if !session.door.users.admit(user, password) {
+        session.door.note_wrong_login(&session.client.from());
         return Err("WRONGPASS invalid username-password pair or user is disabled.".into());
     }
-    session.is_admitted = true;
+    session.stranger_since = None;
     session.client.about.lock().user = String::from_utf8_lossy(user).into_owned();
     Ok(())
 }
@@ -107,7 +109,7 @@ pub(super) fn reset(session: &mut Session, _: Args<'_>) -> Outcome {
     session.transaction = None;
     session.subscriptions.clear();
     speak(session, Protocol::Resp2);
-    session.is_admitted = session.door.users.is_open();
+    session.stranger_since = (!session.door.users.is_open()).then(Instant::now);
     let mut about = session.client.about.lock();
     (about.name, about.user) = (String::new(), DEFAULT_USER.to_owned());
     session.out.put(Status("RESET"))

@@ -15,8 +15,11 @@ pub(super) fn exists(call: Read<'_>, keys: Args<'_>) -> Outcome {
     call.out.put(call.state.exists(keys, call.now)?)
 }
 
+/// Caches clear themselves with one `DEL` of all their keys. Each key is an operation, so `max_arguments` need not hold.
 pub(super) fn del(call: Write<'_>, keys: Args<'_>) -> Outcome {
-    call.out.put(call.state.replica.del(keys, call.now)?)
+    keys.iter().try_for_each(|key| call.door.limits.check_value(key))?;
+    let deleted: Result<usize, _> = keys.iter().map(|key| call.state.replica.del(&[key], call.now)).sum();
+    call.out.put(deleted?)
 }
 
 pub(super) fn type_of(call: Read<'_>, args: Args<'_>) -> Outcome {

@@ -75,6 +75,8 @@ impl Traits {
     pub(super) const UNQUEUED: Self = Self(8);
     /// It reads the order of its key.
     pub(super) const ORDERED: Self = Self(16);
+    /// Its time grows with the data, so it has a hold of the lock to itself.
+    pub(super) const LONG: Self = Self(32);
 }
 
 impl Command {

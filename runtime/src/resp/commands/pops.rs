@@ -1,7 +1,11 @@
 //! Pops of lists, sets and sorted sets. The key's home gives each element to one client.
 //!
-//! A pop with a count is so many pops, so another client may take elements between them.
+//! A pop with a count is so many pops, so another client may take elements between them. Its client gets what was
+//! popped, also when a later pop fails. Only after a pop whose outcome is unknown it gets the error, and the members
+//! that this node holds go back: the client must hear that others may be lost. Elements of lists go back by themselves.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +16,7 @@ use rand::RngExt as _;
 use tokio::time::Instant;
 
 use super::words::{Lower, at_least, float};
+use crate::ranking::Order;
 use crate::resp::Door;
 use crate::resp::call::{Args, Write};
 use crate::resp::refusal::{Outcome, Refusal};
@@ -21,6 +26,9 @@ use crate::site::Backoff;
 
 /// Pops of one command that are on their way at once.
 const TOGETHER: usize = 64;
+
+/// Bytes after which a pop with a count ends, so that its reply fits.
+const ENOUGH_BYTES: usize = 128 * 1024 * 1024;
 
 /// A timeout beyond this is for ever: no timer holds much more.
 const LONGEST_WAIT: Duration = Duration::from_hours(24 * 365);
@@ -85,20 +93,21 @@ pub(super) fn blmpop(session: &mut Session, args: Args<'_>) -> Outcome {
 }
 
 fn block(session: &mut Session, keys: Vec<Bytes>, end: End, timeout: Duration, count: Option<usize>) {
-    session.client.about.lock().is_blocked = true;
-    let later = session.wait_for(async move |door, out| {
+    let client = Arc::clone(&session.client);
+    client.is_blocked.store(true, Ordering::Relaxed);
+    session.wait_for(async move |door, out| {
         let popped = match end {
-            End::Left => door.presence.blpop(keys, timeout).await?,
-            End::Right => door.presence.brpop(keys, timeout).await?,
+            End::Left => door.presence.blpop(keys, timeout).await,
+            End::Right => door.presence.brpop(keys, timeout).await,
         };
-        let Some((key, first)) = popped else { return out.put(NoArray) };
+        client.is_blocked.store(false, Ordering::Relaxed);
+        let Some((key, first)) = popped? else { return out.put(NoArray) };
         let Some(count) = count else { return out.put((key, first)) };
         // The client must get the first, whatever becomes of the others.
         let mut popped = several(door, count - 1, || of_list(&key, end)).await.unwrap_or_default();
         popped.insert(0, (*first).into());
         out.put((key, popped))
     });
-    later.blocks = true;
 }
 
 /// The home does not keep the order. So this node names the member, and the home gives it if its score is still that.
@@ -111,52 +120,77 @@ pub(super) fn zpop(call: Write<'_>, args: Args<'_>, is_highest: bool) -> Outcome
     call.state.hlen(args[0], call.now)?;
     let key = Blob::from(args[0]);
     call.later(async move |door, out| {
-        let mut popped = Vec::new();
-        while popped.len() < count.unwrap_or(1) {
-            match take_outermost(door, &key, is_highest).await {
-                Ok(Some(member)) => popped.push(member),
-                Err(refusal) if popped.is_empty() => return Err(refusal),
+        let (mut popped, mut bytes): (Vec<(Bytes, Score)>, _) = (Vec::new(), 0);
+        while popped.len() < count.unwrap_or(1) && (popped.is_empty() || may_pop_more(door, bytes).await) {
+            let taken = take_outermost(door, &key, is_highest).await;
+            match taken.or_else(|refusal| if popped.is_empty() { Err(refusal) } else { Ok(Ok(None)) })? {
+                Ok(Some(member)) => {
+                    bytes += member.0.len();
+                    popped.push(member);
+                }
+                Err(error) if popped.is_empty() || may_have_popped(&error) => {
+                    for (member, Score(score)) in popped {
+                        door.presence.hset(&*key, member, score).await?;
+                    }
+                    return Err(error.into());
+                }
                 Ok(None) | Err(_) => break,
             }
-            tokio::task::coop::consume_budget().await;
         }
         if count.is_some() { out.pairs(popped.into_iter()) } else { out.array(2 * popped.len()).flat(popped) }
     })
 }
 
-async fn take_outermost(door: &Door, key: &Blob, is_highest: bool) -> Outcome<Option<(Bytes, Score)>> {
+/// The outer error is that of the order, the inner one the home's.
+async fn take_outermost(door: &Door, key: &Blob, is_highest: bool) -> Outcome<Result<Option<(Bytes, Score)>, Error>> {
     let (deadline, mut backoff) = (Instant::now() + door.limits.home_wait, Backoff::default());
+    let outermost = |order: &Order| order.upwards(if is_highest { order.len().checked_sub(1)? } else { 0 });
     while Instant::now() < deadline {
-        let outermost = door.node.shared.read(|state, now| {
-            door.orders
-                .read(state, key, now, |order| order.upwards(if is_highest { order.len().checked_sub(1)? } else { 0 }))
-        });
-        let Some((score, member)) = outermost? else { return Ok(None) };
+        let found = door.node.shared.read(|state, now| door.orders.read(state, key, now, outermost))?;
+        let Some((score, member)) = found else { return Ok(Ok(None)) };
         let only = Only::if_equal(score.to_string().as_bytes());
         let edit = Edit::SetField { field: (*member).into(), value: None, only: only.clone() };
-        let former = door.presence.at_home(HomedCommand::Edit { key: key.clone(), edit }).await?;
-        if only.admits(former.value().map(|former| &**former)) {
-            return Ok(Some((member, Score(score))));
+        match door.presence.at_home(HomedCommand::Edit { key: key.clone(), edit }).await {
+            Ok(former) if only.admits(former.value().map(|former| &**former)) => {
+                return Ok(Ok(Some((member, Score(score)))));
+            }
+            Ok(_) => backoff.wait().await,
+            Err(error) => return Ok(Err(error)),
         }
-        backoff.wait().await;
     }
-    Err(Error::TryAgain(TryAgain::Overloaded).into())
+    Ok(Err(Error::TryAgain(TryAgain::Overloaded)))
 }
 
-/// Pops until there are so many, or no more. An error counts only while nothing is popped: no element may get lost.
+/// Pops from a list or a set until there are so many, or no more.
 async fn several(door: &Door, count: usize, mut pop: impl FnMut() -> HomedCommand) -> Outcome<Vec<Blob>> {
-    let (mut popped, mut asked) = (Vec::new(), 0);
-    while popped.len() == asked && asked < count {
+    let (mut popped, mut asked, mut bytes): (Vec<Blob>, _, _) = (Vec::new(), 0, 0);
+    let is_of_set = matches!(pop(), HomedCommand::Edit { .. });
+    while popped.len() == asked && asked < count && (asked == 0 || may_pop_more(door, bytes).await) {
         let more = (count - asked).min(TOGETHER).min(4 * asked + 1);
         asked += more;
         let answers = join_all((0..more).map(|_| door.presence.at_home(pop()))).await;
-        popped.extend(answers.iter().flatten().filter_map(Answer::value).cloned());
-        if popped.is_empty() {
-            answers.into_iter().try_for_each(|answer| answer.map(drop))?;
+        popped
+            .extend(answers.iter().flatten().filter_map(Answer::value).inspect(|value| bytes += value.len()).cloned());
+        let mut errors = answers.into_iter().filter_map(Result::err);
+        if let Some(error) = errors.find(|error| popped.is_empty() || is_of_set && may_have_popped(error)) {
+            for member in popped {
+                door.presence.sadd(&**pop().key(), &*member).await?;
+            }
+            return Err(error.into());
         }
-        tokio::task::coop::consume_budget().await;
     }
     Ok(popped)
+}
+
+/// Lets other clients go on first. A node that leaves has only a moment for its answers.
+async fn may_pop_more(door: &Door, bytes: usize) -> bool {
+    tokio::task::coop::consume_budget().await;
+    bytes < ENOUGH_BYTES && !door.is_parting.load(Ordering::Relaxed)
+}
+
+/// Whether a member may be gone after this error.
+fn may_have_popped(error: &Error) -> bool {
+    matches!(error, Error::OutcomeUnknown | Error::NotConfirmed { .. })
 }
 
 fn of_list(key: &[u8], end: End) -> HomedCommand {

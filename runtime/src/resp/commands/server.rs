@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use headcount_cluster::MemberState;
 use headcount_presence::door::matches;
 
 use super::client::is_subscriber;
@@ -25,7 +26,9 @@ const SECTIONS: [Section; 8] = [
     ("Server", server),
     ("Clients", clients),
     ("Memory", memory),
-    ("Persistence", |door| lines!["loading" = u8::from(!door.node.is_ready())]),
+    ("Persistence", |door| {
+        lines!["loading" = u8::from(!door.node.is_ready()), "aof_enabled" = u8::from(door.node.saver.is_some())]
+    }),
     ("Stats", stats),
     ("Replication", |_| lines!["role" = "master", "connected_slaves" = 0]),
     ("Cluster", |_| lines!["cluster_enabled" = 0]),
@@ -46,13 +49,14 @@ pub(super) fn info(session: &mut Session, args: Args<'_>) -> Outcome {
 }
 
 fn server(door: &Door) -> Lines {
-    let (me, uptime) = (door.node.me(), door.opened.elapsed().as_secs());
+    let (me, others, uptime) = (door.node.me(), door.node.member_details(), door.opened.elapsed().as_secs());
     lines![
         "redis_version" = REDIS_VERSION,
         "redis_mode" = "standalone",
         "headcount_version" = env!("CARGO_PKG_VERSION"),
         "headcount_node" = me.node.whole(),
-        "headcount_links" = door.node.linked().len(),
+        "headcount_nodes_up" = 1 + others.iter().filter(|other| other.state == MemberState::Up).count(),
+        "headcount_nodes_down" = others.iter().filter(|other| other.state == MemberState::Down).count(),
         "process_id" = std::process::id(),
         "run_id" = format!("{:040x}", me.origin().0),
         "tcp_port" = port(door),
@@ -66,7 +70,7 @@ fn clients(door: &Door) -> Lines {
     lines![
         "connected_clients" = all.len(),
         "maxclients" = door.settings.max_connections,
-        "blocked_clients" = all.iter().filter(|client| client.about.lock().is_blocked).count(),
+        "blocked_clients" = all.iter().filter(|client| client.is_blocked()).count(),
         "pubsub_clients" = all.iter().filter(|client| is_subscriber(&client.about.lock())).count(),
     ]
 }

@@ -141,6 +141,8 @@ impl Accepted {
             .set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE / 5))?;
         let Some(tls) = tls else { return Ok(Box::new(stream)) };
         let stream = tokio::time::timeout(PATIENCE, Box::pin(tls.accept(stream))).await?;
-        Ok(Box::new(stream.map_err(|error| io::Error::new(error.kind(), format!("this port needs TLS: {error}")))?))
+        Ok(Box::new(stream.map_err(|error| {
+            io::Error::new(error.kind(), format!("this port takes only TLS, and the handshake failed: {error}"))
+        })?))
     }
 }

@@ -84,3 +84,15 @@ fn a_length_takes_no_memory_before_its_bytes_have_come() {
     assert_eq!(requests.parse(Bounds { words: 1 << 20, bytes: 1 << 26, ..BOUNDS }), Ok(()));
     assert!(requests.room().capacity() < 10_000);
 }
+
+#[test]
+fn the_buffer_stays_small_when_bytes_only_arrive_while_requests_wait() {
+    let (mut requests, request) = (Requests::default(), packed(&[b"PING".to_vec()]));
+    requests.room().extend_from_slice(&request.repeat(10));
+    for _ in 0..10_000 {
+        requests.parse(BOUNDS).unwrap();
+        requests.room().extend_from_slice(&request);
+        requests.pop();
+    }
+    assert!(requests.room().capacity() < 10_000);
+}

@@ -7,13 +7,13 @@ mod cut;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headcount_cluster::World;
+use headcount_cluster::{NodeId, World, ring};
 use redis::aio::MultiplexedConnection;
 
 use self::cut::{CutNetwork, Switch};
 use super::run;
 use crate::resp::OpenDoor;
-use crate::{Config, HomeRequires, Node, NodeBuilder};
+use crate::{Config, HomeRequires, Node, NodeBuilder, Presence as _};
 
 struct Side {
     node: Node,
@@ -24,9 +24,14 @@ struct Side {
 
 impl Side {
     async fn start(name: &str, seeds: &[&Side], requires: HomeRequires, switch: &Switch) -> Self {
+        Self::with(Config::default().limits.home_wait, name, seeds, requires, switch).await
+    }
+
+    async fn with(home_wait: Duration, name: &str, seeds: &[&Side], requires: HomeRequires, switch: &Switch) -> Self {
         let mut config = Config { name: Some(name.to_owned()), home_requires: requires, ..Config::default() };
         (config.listen, config.resp.listen) = ("127.0.0.1:0".to_owned(), Some("127.0.0.1:0".to_owned()));
         config.seeds = seeds.iter().map(|seed| seed.node.me().addr.to_string()).collect();
+        config.limits.home_wait = home_wait;
         let world = World { network: Arc::new(CutNetwork(switch.clone())), ..World::real() };
         let node = NodeBuilder::from(config.clone()).start_on(world).await.unwrap();
         let door = OpenDoor::open(&node, &config).unwrap();
@@ -96,4 +101,33 @@ fn both_sides_go_on_and_have_all_writes_after_the_heal() {
 #[test]
 fn with_a_majority_required_only_the_larger_side_gives_a_lock() {
     assert_eq!(run(split(HomeRequires::Majority)), ["ok", "TRYAGAIN"]);
+}
+
+#[test]
+fn a_pop_of_many_members_whose_home_falls_silent_says_so_and_keeps_the_others() {
+    run(async {
+        let switch = Switch::default();
+        // It gives up before the next home takes over.
+        let a = Side::with(Duration::from_secs(1), "a", &[], HomeRequires::Any, &Switch::default()).await;
+        let _c = Side::start("c", &[&a], HomeRequires::Any, &switch).await;
+        let names = ["a", "c"].map(|name| NodeId::new(name).unwrap());
+        let key = (0..100)
+            .map(|n| format!("k{n}"))
+            .find(|key| ring::home(key.as_bytes(), &names) == Some(&names[1]))
+            .unwrap();
+        let presence = a.node.presence();
+        for from in (0..50_000).step_by(10_000) {
+            presence.sadd(&key, (from..from + 10_000).map(|n| n.to_string()).collect::<Vec<_>>()).await.unwrap();
+        }
+        a.until(&format!("SETNX {key} x"), "int(0)").await;
+        let cut = async {
+            while presence.scard(&key).await.unwrap() > 49_000 {
+                tokio::task::yield_now().await;
+            }
+            switch.cut();
+        };
+        let pop = format!("SPOP {key} 50000");
+        assert_eq!(tokio::join!(a.ask(&pop), cut).0, "ERR");
+        assert!(presence.scard(&key).await.unwrap() >= 50_000 - 64);
+    });
 }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::answers::{Edit, Only};
+use crate::core::tests::world::heard;
 use crate::wire::LINK_PROTOCOL_WITH_EDITS;
 
 type Prepare = fn(&mut World, &str);
@@ -85,4 +86,28 @@ fn a_trim_and_a_concurrent_push_and_pop_leave_all_nodes_alike() {
     assert_eq!(world.elements(1, &name), left, "{popped:?}");
     world.assert_converged();
     world.assert_at_rest();
+}
+
+#[test]
+fn a_message_waits_at_its_subscriber_for_what_a_home_wrote_for_its_publisher() {
+    let mut world = World::new(3);
+    let (name, mailbox) = (world.key_of(2), world.hear(1, "news"));
+    world.call(0, count(&name));
+    world.flush();
+    let mut call = world.call(0, count(&name));
+    for (from, to) in [(0, 2), (2, 0)] {
+        world.transmit(from, usize::MAX);
+        while world.deliver(from, to, false) {}
+        world.work();
+    }
+    assert_eq!(call.outcome(), Some(Ok(Answer::Number(2))));
+    let now = world.now;
+    world.nodes[0].publish_after_homes(b"news", b"", now).unwrap();
+    world.transmit(0, usize::MAX);
+    while world.deliver(0, 1, false) {}
+    assert_eq!((heard(&mailbox).len(), world.get(1, &name).as_deref()), (0, Some("1")));
+    world.flush();
+    assert_eq!((heard(&mailbox).len(), world.get(1, &name).as_deref()), (1, Some("2")));
+    world.rest();
+    world.assert_converged();
 }
