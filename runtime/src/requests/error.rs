@@ -45,18 +45,6 @@ pub enum RequestError {
         /// The cap.
         limit: usize,
     },
-    /// The node is of an older release, which takes no request of this size.
-    #[error(
-        "{node} is of an older release and takes at most {limit} bytes, and the request has {bytes}; upgrade {node}"
-    )]
-    TooLargeForNode {
-        /// The node.
-        node: NodeId,
-        /// The size of the request.
-        bytes: usize,
-        /// The most that the node takes.
-        limit: usize,
-    },
     /// This node waits for as many replies as it may.
     #[error("{limit} requests of this node are open, which is the limit (max_open_requests); wait for some of them")]
     TooManyOpen {
@@ -133,6 +121,18 @@ pub enum RequestError {
         node: NodeId,
         /// What is wrong with it.
         reason: String,
+    },
+    /// The node is of an older release, which takes no request of this size.
+    #[error(
+        "{node} is of an older release and takes at most {limit} bytes, and the request has {bytes}; upgrade {node}"
+    )]
+    TooLargeForNode {
+        /// The node.
+        node: NodeId,
+        /// The size of the request.
+        bytes: usize,
+        /// The most that the node takes.
+        limit: usize,
     },
 }
 
