@@ -90,7 +90,8 @@ impl Door {
     fn note_wrong_login(&self, client: &str) {
         let count = self.node.resp.wrong_logins.fetch_add(1, Ordering::Relaxed) + 1;
         if count.is_power_of_two() {
-            tracing::warn!(node = %self.node.me().node, count, "a Redis client gave a wrong user or password: {client}");
+            let node = self.node.me().node;
+            tracing::warn!(%node, count, "a Redis client gave a wrong user or password: {client}");
         }
     }
 }

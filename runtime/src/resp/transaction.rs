@@ -137,7 +137,8 @@ fn run_count(session: &mut Session, count: HomedCommand) {
 fn mixed(homed: &Command) -> Refusal {
     format!(
         "EXECABORT Transaction discarded because headcount answers this '{}' at its key's home. It must be the only \
-         command inside MULTI, or a count that is followed by EXPIRE key seconds, without NX or another option. Use a pipeline without MULTI",
+         command inside MULTI, or a count that is followed by EXPIRE key seconds, without NX or another option. \
+         Use a pipeline without MULTI",
         homed.name
     )
     .into()

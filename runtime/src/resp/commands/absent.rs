@@ -9,8 +9,8 @@ use crate::resp::refusal::{Refusal, shown};
 const ABSENT: &[(&str, &str)] = &[
     (
         "eval* script fcall* function",
-        "headcount runs no Lua. For a lock use SET key token NX PX ms, renew it with SET key token IFEQ token PX ms, and \
-         release it with DELEX key IFEQ token. For a rate limit use INCR and EXPIRE inside MULTI",
+        "headcount runs no Lua. For a lock use SET key token NX PX ms, renew it with SET key token IFEQ token PX ms, \
+         and release it with DELEX key IFEQ token. For a rate limit use INCR and EXPIRE inside MULTI",
     ),
     ("watch", "other nodes write at the same time. Use SET key new IFEQ old, which the key's home answers"),
     (

@@ -15,7 +15,7 @@ pub(super) fn exists(call: Read<'_>, keys: Args<'_>) -> Outcome {
     call.out.put(call.state.exists(keys, call.now)?)
 }
 
-/// Caches clear themselves with one `DEL` of all their keys. Each key is an operation, so `max_arguments` need not hold.
+/// Caches clear themselves with one `DEL` of all their keys. Each key is an operation, so any number fits.
 pub(super) fn del(call: Write<'_>, keys: Args<'_>) -> Outcome {
     keys.iter().try_for_each(|key| call.door.limits.check_value(key))?;
     let deleted: Result<usize, _> = keys.iter().map(|key| call.state.replica.del(&[key], call.now)).sum();

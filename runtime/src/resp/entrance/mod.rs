@@ -70,7 +70,11 @@ impl Entrance {
         address.inspect(|address| _ = door.node.resp.address.set(*address));
         let seats = unix::make_room(settings.max_connections);
         if seats < settings.max_connections {
-            tracing::warn!(%node, "the limit of open files leaves room for only {seats} Redis clients; raise it (`ulimit -n`, LimitNOFILE), or lower `resp.max_connections`");
+            tracing::warn!(
+                %node,
+                "the limit of open files leaves room for only {seats} Redis clients; raise it (`ulimit -n`, \
+                 LimitNOFILE), or lower `resp.max_connections`"
+            );
         }
         let threads = (std::thread::available_parallelism().map_or(1, NonZeroUsize::get) / 2).max(1);
         Ok(Self { door, tcp, tls, unix, seats: Arc::new(Semaphore::new(seats)), threads: vec![None; threads], ended })

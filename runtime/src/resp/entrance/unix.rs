@@ -52,7 +52,7 @@ mod here {
         Ok(Box::new(UnixStream::from_std(stream)?))
     }
 
-    /// Raises the limit of open files as far as so many clients need, as Redis does. Returns for how many there is room.
+    /// Raises the limit of open files as far as so many clients need, as Redis does. Returns how many have room.
     pub(crate) fn make_room(clients: usize) -> usize {
         let (Rlimit { current, maximum }, wanted) = (getrlimit(Resource::Nofile), clients as u64 + SPARE_FILES);
         let Some(current) = current.filter(|current| *current < wanted) else { return clients };

@@ -16,9 +16,9 @@ use crate::resp::commands::COMMANDS;
 use crate::resp::connection::serve;
 use crate::{Config, Node};
 
-const WORDS: &str = "a a a b b  0 0 1 1 2 3 -1 -2 1.5 -inf (1 9223372036854775807 -9223372036854775808 * [ nx xx gt ch incr \
-                     get ex px pxat keepttl ifeq count match type rank limit rev byscore withscores left channels numsub \
-                     list info setname auth \r\n \0shard:";
+const WORDS: &str = "a a a b b  0 0 1 1 2 3 -1 -2 1.5 -inf (1 9223372036854775807 -9223372036854775808 * [ nx xx \
+                     gt ch incr get ex px pxat keepttl ifeq count match type rank limit rev byscore withscores left \
+                     channels numsub list info setname auth \r\n \0shard:";
 
 /// Commands that may wait for ever, or that end the connection.
 const LEFT_OUT: [&str; 4] = ["blpop", "brpop", "blmpop", "quit"];
