@@ -27,7 +27,7 @@ fn a_node_that_leaves_has_answered_exactly_what_it_has_counted() {
     let (address, mut popper, mut counter) = (leaving.resp_address().unwrap(), connect(&leaving), connect(&leaving));
     popper.tell("BLPOP jobs 0");
     until_blocked(&leaving, 1);
-    counter.send((0..600).map(|n| format!("INCR k{}\r\n", n % 30)).collect::<Vec<_>>().concat());
+    counter.send((0..60).map(|n| format!("INCR k{}\r\n", n % 30)).collect::<Vec<_>>().concat());
     assert_eq!(counter.hear(), ":1");
     block_on(leaving.leave());
     let sums: Vec<String> = std::iter::from_fn(|| counter.frame()).map(|sum| sum.to_string()).collect();

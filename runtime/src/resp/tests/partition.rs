@@ -125,9 +125,10 @@ fn a_pop_of_many_members_whose_home_falls_silent_says_so_and_keeps_the_others() 
                 tokio::task::yield_now().await;
             }
             switch.cut();
+            std::future::pending::<String>().await
         };
         let pop = format!("SPOP {key} 50000");
-        assert_eq!(tokio::join!(a.ask(&pop), cut).0, "ERR");
+        assert_eq!(tokio::select! { reply = a.ask(&pop) => reply, never = cut => never }, "ERR");
         assert!(presence.scard(&key).await.unwrap() >= 50_000 - 64);
     });
 }
