@@ -12,12 +12,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::id::{MAX_NODE_ID_BYTES, NodeId};
+use crate::keyring::Keyring;
 use crate::limits::{
     DEFAULT_BULK_BYTES, DEFAULT_CONTROL_BYTES, DEFAULT_FRAME_BYTES, DEFAULT_GRACE, DEFAULT_STREAM_BYTES, MAX_ALIKE,
     MAX_ALIKE_BYTES, MAX_CLUSTER_NAME_BYTES, MAX_FRAME_BYTES, MAX_PORTS, MAX_SEEDS,
 };
 use crate::ports;
-use crate::seal::Keyring;
 
 /// The settings of one node's membership and links.
 #[derive(Debug, Clone, PartialEq)]

@@ -4,70 +4,12 @@
 //! its `LinkDown`, in sending order within each class. No event for an origin follows its `MemberGone`.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 
-use crate::id::{Incarnation, NodeId, Origin};
-use crate::link::Link;
-
-/// One incarnation of a node, and its address.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Member {
-    /// The node's name.
-    pub node: NodeId,
-    /// The incarnation, which identifies this run of the node.
-    pub incarnation: Incarnation,
-    /// The advertised address: gossip by UDP, links by TCP.
-    pub addr: SocketAddr,
-}
-
-impl Member {
-    /// The origin under which this member writes.
-    pub fn origin(&self) -> Origin {
-        Origin::of(&self.node, self.incarnation)
-    }
-}
-
-/// The state of a member, as seen by this node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum MemberState {
-    /// The member has responded within the detection time.
-    Up,
-    /// The member has not responded for the detection time. Its ephemeral entries are hidden, but not deleted.
-    Down,
-    /// The member left gracefully, was Down for the whole grace period, or restarted. Its ephemeral entries are
-    /// deleted.
-    Gone,
-}
-
-/// Why a member is [`MemberState::Gone`]. This is a wire type: append variants, never reorder them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum GoneReason {
-    /// It left gracefully.
-    Left,
-    /// It was Down for the whole grace period.
-    GraceOver,
-    /// A newer incarnation of the same node was seen.
-    Superseded,
-    /// Another node reported it as Gone, without a reason.
-    Reported,
-    /// An operator removed it with `FORGET`. Nodes of version 0.1.0 lack this variant and receive `Left` instead.
-    WrittenOff,
-}
-
-/// The traffic class of a frame. Order is preserved within a class, but not between classes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Class {
-    /// Heartbeats and goodbye frames, internal to this crate.
-    Control,
-    /// Operations, subscription interest and messages, in one ordered stream.
-    Stream,
-    /// Snapshots.
-    Bulk,
-}
+use crate::id::Origin;
+use crate::link::{Class, Link};
+use crate::member::{GoneReason, Member};
 
 /// An event that the cluster reports to the layer above.
 #[derive(Debug)]

@@ -33,10 +33,10 @@ use tracing::{debug, error};
 use crate::config::ClusterConfig;
 use crate::core::detour::{Ask, Detour};
 use crate::core::membership::Sighting;
-use crate::event::Member;
 use crate::id::{Incarnation, NodeId, Origin};
 use crate::limits::{HARD_INCARNATIONS, MAX_BROKEN_LINKS, MAX_DATAGRAM_BYTES};
-use crate::net::Datagrams;
+use crate::member::Member;
+use crate::network::Datagrams;
 
 /// How long chitchat remembers a dead incarnation; digests omit it after half of this time. A node that returns later
 /// is rediscovered. Our own membership table remembers it for the whole grace period.

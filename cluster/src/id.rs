@@ -224,7 +224,7 @@ impl fmt::Display for Origin {
 mod tests {
     use super::*;
     use crate::codec;
-    use crate::event::Member;
+    use crate::member::Member;
     use crate::ring::home;
 
     const POD: &str = "game-server-eu-west-1-7d9f8b6c5d-x2x9k";

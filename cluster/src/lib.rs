@@ -5,22 +5,23 @@
 //! UDP and links use TCP, both on one advertised `ip:port`.
 //!
 //! # Layout
-//! Pure logic, without IO, clocks or tasks:
-//! - [`core`]: the protocol state machine: which nodes are alive, which are linked and which must be dialed
+//! Each module may depend only on the modules listed before it. Pure logic, without IO or tasks:
+//! - [`limits`], [`pace`], [`backoff`]: fixed limits, intervals and timeouts, and retry delays
 //! - [`id`], [`clock`]: the origin and the timestamp of a write
-//! - [`config`], [`limits`], [`pace`]: settings, fixed limits, and retry intervals and timeouts
-//! - [`codec`]: binary serialization
-//! - [`link`]: frames, handshake decisions and the bounded outbox
-//! - [`backoff`]: retry delays
+//! - [`codec`]: binary serialization; [`ports`]: port ranges
 //! - [`ring`]: the choice of a key's home node
-//! - [`ports`]: port ranges
+//! - [`member`]: a member's identity and state
+//! - [`keyring`]: cluster keys; [`config`]: settings
+//! - [`link`]: frames, handshake decisions and the bounded outbox
+//! - [`event`]: the events reported to the layer above; `error`: startup errors; [`counters`]: metrics
+//! - [`core`]: the protocol state machine: which nodes are alive, which are linked and which must be dialed
 //!
 //! Shells, which perform IO and supply time for the core:
-//! - [`net`]: the network abstraction, the listener, the dialer, link sessions and clients
+//! - `network`: the network abstraction
 //! - [`seal`]: encryption of that network with the cluster key
 //! - `gossip`: chitchat, over the same network abstraction
+//! - [`net`]: the listener, the dialer, link sessions and clients
 //! - [`cluster`]: the handle that connects these parts
-//! - [`event`]: the events reported to the layer above
 //!
 //! Everything runs on one thread, inside a tokio `LocalSet`, and is deterministic given its network, clock and seed.
 
@@ -31,14 +32,16 @@ pub mod codec;
 pub mod config;
 pub mod core;
 pub mod counters;
-mod details;
 mod error;
 pub mod event;
 mod gossip;
 pub mod id;
+pub mod keyring;
 pub mod limits;
 pub mod link;
+pub mod member;
 pub mod net;
+mod network;
 pub mod pace;
 pub mod ports;
 pub mod ring;
@@ -49,16 +52,16 @@ pub use cluster::Cluster;
 pub use config::{ClusterConfig, ConfigError};
 pub use core::Parting;
 pub use counters::ClusterStats;
-pub use details::MemberDetails;
 pub use error::StartError;
-pub use event::{Class, ClusterEvent, GoneReason, Member, MemberState};
+pub use event::ClusterEvent;
 pub use id::{Incarnation, InvalidNodeId, NodeId, Origin};
-pub use link::{Link, LinkFull};
+pub use keyring::{Key, KeyError, KeyMode, Keyring};
+pub use link::{Class, Link, LinkFull};
+pub use member::{GoneReason, Member, MemberDetails, MemberState};
 pub use net::admission::{Client, Place};
 pub use net::client::{ClientDialer, Connected};
 pub use net::{Network, TokioNetwork, World};
 pub use ring::home;
-pub use seal::{Key, KeyError, KeyMode, Keyring};
 
 /// This build's version of headcount, such as `0.1.3`.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");

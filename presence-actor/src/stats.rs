@@ -1,4 +1,4 @@
-//! Node metrics. The table in `runtime/src/counts.rs` exposes them in `STATS` and as exported metrics.
+//! Node metrics. The table in `runtime/src/metrics/table.rs` exposes them in `STATS` and as exported metrics.
 
 /// Counters and gauges for a node's data and topics. A counter starts at zero when the node starts and only increases;
 /// a gauge is the current value.

@@ -63,7 +63,7 @@ function stageSources() {
   const { scripts, devDependencies, overrides } = JSON.parse(fs.readFileSync(path.join(source, "package.json"), "utf8"));
   fs.writeFileSync(path.join(staging, "package.json"), JSON.stringify({ ...manifest, scripts, devDependencies, overrides }, null, 2));
   // Other scripts of this repository, for the linter. The tarball leaves them out.
-  copy(root, ["examples/node", "runtime/src/http/page"], path.join(staging, "other"));
+  copy(root, ["examples/node", "runtime/src/server/http/dashboard"], path.join(staging, "other"));
   copy(source, ["build.mjs", "tools.mjs"], path.join(staging, "other/node"));
 }
 

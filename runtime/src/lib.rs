@@ -115,68 +115,74 @@
 //!
 //! # Layout
 //! Each module may depend only on the modules listed before it.
-//! - `names`: arguments that take one or more names; `ports`: listeners for connections that are not from peers
-//! - `requests`: [`Requests`], request/reply calls between nodes
-//! - `clients`: the protocol by which external processes send requests to a node
-//! - `backend`: alternative storage backends, currently `RedisPresence`
+//! - `names`: arguments that take one or more names
+//! - `rpc/`: [`Requests`], request/reply calls between nodes, and from external processes to a node
+//! - `redis_backend/`: the same API on a Redis server instead of a cluster, and the import from Redis
 //! - [`config`]: settings from a file, the environment and flags
-//! - `disk`: persistence to `data_dir`
-//! - `rooms`: [`Rooms`], which groups the sockets of all nodes, and [`Emitter`], which reaches them from other
-//!   processes
-//! - `socketio`: `HeadcountAdapter`, the adapter for `socketioxide` servers
-//! - `site`: a node's lease and threads; `lock`: [`Lock`], distributed locks; `ranking`: [`Ranking`], leaderboards
-//! - [`actors`]: hosted actors and matchmaking
-//! - [`node`]: [`Node`] and its builder; `backend/redis/node.rs`: their equivalents for the Redis backend
-//! - `counts`: the names of a node's counters and gauges; `figures`: metrics export
-//! - `console`: operator commands, also available remotely through [`RemoteConsole`]
-//! - `http`: the HTTP server; `resp`: the Redis protocol server
-//! - `start`: the node's thread, which wires these modules together
-//! - `bin`: the CLI, with its console and demo
+//! - `persistence/`: the data file in the node's data directory
+//! - `game/`: game features
+//!   - `game/rooms`: [`Rooms`], which groups the sockets of all nodes, and [`Emitter`], which reaches them from other
+//!     processes
+//!   - `game/socketio`: the adapter for socketioxide servers
+//!   - `game/lease`: a node's lease and worker threads
+//!   - `game/lock`: [`Lock`], distributed locks
+//!   - `game/leaderboard`: [`Ranking`], leaderboards
+//!   - `game/actors`: hosted [actors] and matchmaking
+//! - [`node`]: [`Node`] and its builder; `redis_backend/node.rs`: their equivalents for the Redis backend
+//! - `metrics/`: counters and gauges, and their export
+//! - `server/`: servers for processes that are not cluster members
+//!   - `server/tcp`: listening sockets; `server/tokenizer`: splits a command line into arguments
+//!   - `server/resp`: the Redis protocol server and its command table
+//!   - `server/admin`: the operator console, also available through [`RemoteConsole`]
+//!   - `server/http`: health probes, metrics and the dashboard
+//! - `start/`: the node's thread, which wires these modules together
+//! - `bin/`: the CLI, with its console and demo
 //!
 //! Data structures and pub/sub are implemented in the crate `headcount-presence`, and membership and links in
 //! `headcount-cluster`. This crate re-exports everything that users need from them.
 
-pub mod actors;
-#[cfg(feature = "redis")]
-pub mod backend;
-mod clients;
 pub mod config;
-#[doc(hidden)] // for the CLI
-pub mod console;
-mod counts;
-#[doc(hidden)] // for the simulations
-pub mod disk;
-#[cfg(any(feature = "http", feature = "metrics"))]
-mod figures;
-#[cfg(feature = "http")]
-mod http;
-mod lock;
+mod game;
+mod metrics;
 mod names;
 pub mod node;
-#[cfg(any(feature = "http", feature = "resp"))]
-mod ports;
-mod ranking;
-mod requests;
-#[cfg(feature = "resp")]
-mod resp;
-mod rooms;
-mod site;
-#[cfg(feature = "socketioxide")]
-mod socketio;
+mod persistence;
+#[cfg(feature = "redis")]
+mod redis_backend;
+mod rpc;
+mod server;
 mod start;
 
+/// Storage backends: implementations of [`Presence`] that do not use a cluster of nodes.
+///
+/// A backend executes commands and returns the same results as a node. Argument validation, types and error messages
+/// come from `headcount-presence`.
 #[cfg(feature = "redis")]
-pub use backend::redis::{
-    Import, ImportError, ImportReport, RedisBuilder, RedisClients, RedisMember, RedisMemberEvent, RedisMembers,
-    RedisNode, RedisNodeBuilder, RedisPresence, RedisStats, Refusal, Refused,
-};
+pub mod backend {
+    /// Redis backend: the presence API for teams that already run Redis and want to keep it.
+    ///
+    /// Keys, values and topics are stored as ordinary Redis data, so other programs can use them. Start with
+    /// [`RedisNode`] or [`RedisPresence`].
+    pub mod redis {
+        pub use crate::redis_backend::*;
+    }
+}
+
+#[doc(hidden)] // for the simulations
+pub mod disk {
+    pub use crate::persistence::{DiskError, Folder, Step, Which};
+}
+
 pub use bytes::Bytes;
-pub use clients::ClientError;
 pub use config::{Config, ConfigError};
-#[doc(inline)]
-pub use console::remote::RemoteConsole;
-#[doc(inline)]
-pub use disk::DiskError;
+pub use game::actors;
+pub use game::leaderboard::{Ranked, Ranking};
+pub use game::lock::Lock;
+pub use game::rooms::{
+    Acks, Emitter, Packet, RoomChange, RoomChanges, Rooms, RoomsError, Selection, Socket, SocketEvent, SocketInfo,
+};
+#[cfg(feature = "socketioxide")]
+pub use game::socketio::{Acknowledgements, HeadcountAdapter, SocketIoError, SocketIoState};
 #[doc(inline)]
 pub use headcount_cluster::{
     ClusterStats, GoneReason, Incarnation, Key, KeyError, KeyMode, Member, MemberDetails, MemberState, NodeId, Origin,
@@ -188,18 +194,23 @@ pub use headcount_presence::{
     Limits, LocalPresence, Presence, PresenceDiffs, PresenceRef, Presences, Present, Reply, Stats, Subscription,
     Tracked, Tracking, TryAgain, Ttl, Type, Values, Watch, WatchEvent, Watching,
 };
-#[cfg(feature = "http")]
-pub use http::LastWarnings;
-pub use lock::Lock;
 pub use names::Names;
 pub use node::{
     ClusterPresence, LeaveReport, MemberEvent, Members, Node, NodeBuilder, NodeError, NodeStats, Ready, ReadyBy,
     SaveError, StopReason,
 };
-pub use ranking::{Ranked, Ranking};
-pub use requests::{Asked, Replies, RequestError, Requests, ServeError, Serving};
-pub use rooms::{
-    Acks, Emitter, Packet, RoomChange, RoomChanges, Rooms, RoomsError, Selection, Socket, SocketEvent, SocketInfo,
+#[doc(inline)]
+pub use persistence::DiskError;
+#[cfg(feature = "redis")]
+pub use redis_backend::{
+    Import, ImportError, ImportReport, RedisBuilder, RedisClients, RedisMember, RedisMemberEvent, RedisMembers,
+    RedisNode, RedisNodeBuilder, RedisPresence, RedisStats, Refusal, Refused,
 };
-#[cfg(feature = "socketioxide")]
-pub use socketio::{Acknowledgements, HeadcountAdapter, SocketIoError, SocketIoState};
+pub use rpc::client::ClientError;
+pub use rpc::{Asked, Replies, RequestError, Requests, ServeError, Serving};
+#[doc(hidden)] // for the CLI
+pub use server::admin::console;
+#[doc(inline)]
+pub use server::admin::console::remote::RemoteConsole;
+#[cfg(feature = "http")]
+pub use server::http::LastWarnings;

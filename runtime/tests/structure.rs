@@ -4,6 +4,7 @@
 
 #![allow(clippy::unwrap_used)] // all of this is a test
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -24,12 +25,51 @@ fn words(code: &str) -> impl Iterator<Item = &str> {
     code.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| !word.is_empty())
 }
 
-/// What follows `crate::` in a source: modules, and types that the crate's root exports.
-fn named(code: &str) -> impl Iterator<Item = &str> {
-    code.split("crate::").skip(1).flat_map(|path| match path.strip_prefix('{') {
-        Some(list) => words(list.split(';').next().unwrap()).take(usize::MAX),
-        None => words(path).take(1),
-    })
+/// Expands the path at the start of `text`, which may contain braces as in a `use`, into full paths.
+fn expand<'a>(text: &mut &'a str, mut path: Vec<&'a str>) -> Vec<Vec<&'a str>> {
+    loop {
+        *text = text.trim_start();
+        if let Some(list) = text.strip_prefix('{') {
+            *text = list;
+            let mut paths = Vec::new();
+            loop {
+                paths.extend(expand(text, path.clone()));
+                let (item_end, rest) = text.split_at(text.find([',', '}']).unwrap() + 1);
+                *text = rest;
+                if item_end.ends_with('}') {
+                    return paths;
+                }
+            }
+        }
+        let (name, rest) = text.split_at(text.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap());
+        if name.is_empty() {
+            return Vec::new();
+        }
+        path.push(name);
+        *text = rest.strip_prefix("::").unwrap_or(rest);
+        if !rest.starts_with("::") || text.starts_with(['<', '*']) {
+            return vec![path];
+        }
+    }
+}
+
+/// The paths that a source names with `crate::` or `super::`, each relative to the root of the crate.
+fn named<'a>(file: &'a Path, code: &'a str) -> Vec<Vec<&'a str>> {
+    let module = file.iter().map(|name| name.to_str().unwrap().trim_end_matches(".rs")).filter(|name| *name != "mod");
+    let starts = code.match_indices("crate::").chain(code.match_indices("super::")).map(|(start, _)| start);
+    let starts = starts.filter(|start| !code[..*start].ends_with("::"));
+    let resolve = |path: Vec<&'a str>| {
+        let mut resolved: Vec<&str> = module.clone().collect();
+        for name in path {
+            match name {
+                "crate" => resolved.clear(),
+                "super" => drop(resolved.pop()),
+                name => resolved.push(name),
+            }
+        }
+        resolved
+    };
+    starts.flat_map(|start| expand(&mut &code[start..], Vec::new())).map(resolve).collect()
 }
 
 fn src(folder: &str) -> PathBuf {
@@ -47,23 +87,30 @@ fn upwards(src: &Path, layout: &str) -> Vec<String> {
     };
     let mut sources = sources(src);
     sources.retain(|(file, _)| *file != src.join("lib.rs") && !file.starts_with(src.join("bin")));
-    let home_of = |name: &str| {
-        let heads = ["struct", "enum", "trait"].map(|kind| [' ', '<'].map(|next| format!("pub {kind} {name}{next}")));
-        let defined = || sources.iter().find(|(_, code)| heads.iter().flatten().any(|head| code.contains(head)));
-        let module = name.starts_with(char::is_lowercase).then(|| place_of(&src.join(name)));
-        module.or_else(|| defined().map(|(file, _)| place_of(file)))
+    let mut types = BTreeMap::new();
+    for (file, code) in &sources {
+        let definitions =
+            ["pub struct ", "pub enum ", "pub trait "].into_iter().flat_map(|head| code.split(head).skip(1));
+        for name in definitions.filter_map(|definition| words(definition).next()) {
+            types.entry(name).or_insert_with(|| place_of(file));
+        }
+    }
+    let home_of = |path: &[&str]| match *path.first()? {
+        module if module.starts_with(char::is_lowercase) => Some(place_of(&src.join(path.join("/")))),
+        name => types.get(name).copied(),
     };
     let mut arrows = Vec::new();
     for (file, code) in &sources {
-        let later = named(code).filter(|name| home_of(name) > Some(place_of(file)));
-        arrows.extend(later.map(|name| format!("{} uses {name}", file.strip_prefix(src).unwrap().display())));
+        let relative = file.strip_prefix(src).unwrap();
+        let later = named(relative, code).into_iter().filter(|path| home_of(path) > Some(place_of(file)));
+        arrows.extend(later.map(|path| format!("{} uses {}", relative.display(), path.join("::"))));
     }
     arrows
 }
 
 #[test]
 fn parts_use_only_what_stands_before_them() {
-    for src in ["presence-actor", "runtime"].map(src) {
+    for src in ["cluster", "presence-actor", "runtime"].map(src) {
         let arrows = upwards(&src, &fs::read_to_string(src.join("lib.rs")).unwrap());
         assert!(arrows.is_empty(), "against the layout of lib.rs in {}: {arrows:#?}", src.display());
     }
@@ -71,8 +118,17 @@ fn parts_use_only_what_stands_before_them() {
 
 #[test]
 fn an_arrow_through_the_root_of_the_crate_is_seen() {
-    let layout = format!("//! - `counts`\n{}", include_str!("../src/lib.rs"));
-    assert_eq!(upwards(&src("runtime"), &layout), ["counts.rs uses NodeStats"]);
+    let layout = format!("//! - `metrics/table`\n{}", include_str!("../src/lib.rs"));
+    let file = Path::new("metrics").join("table.rs");
+    assert_eq!(upwards(&src("runtime"), &layout), [format!("{} uses NodeStats", file.display())]);
+}
+
+#[test]
+fn nested_and_relative_imports_are_resolved() {
+    let code =
+        "use crate::{Node, game::{rooms::Rooms as R, lease,}};\nuse super::super::rpc::*;\nsuper::actors::f();\n";
+    let paths: Vec<String> = named(Path::new("game/lock.rs"), code).iter().map(|path| path.join("::")).collect();
+    assert_eq!(paths, ["Node", "game::rooms::Rooms", "game::lease", "rpc", "game::actors::f"]);
 }
 
 #[test]

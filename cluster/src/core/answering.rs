@@ -3,9 +3,9 @@
 use tracing::info;
 
 use super::{Core, Phase};
-use crate::event::{Member, MemberState};
 use crate::limits::MAX_INCARNATIONS;
 use crate::link::handshake::{Answer, Hello, Knowledge, Notice, Refusal, judge};
+use crate::member::{Member, MemberState};
 
 impl Core {
     /// Answers a hello. If a link request is accepted, the shell calls [`handle_answered`](Self::handle_answered) after

@@ -13,11 +13,12 @@ use std::time::Duration;
 
 use super::{Core, Output};
 use crate::clock::{ClockStatus, Correction, WallMs};
-use crate::event::{ClusterEvent, Member, MemberState};
+use crate::event::ClusterEvent;
 use crate::id::Origin;
 use crate::link::Link;
 use crate::link::frame::ControlFrame;
 use crate::link::handshake::PROTOCOL_WITH_CORRECTIONS;
+use crate::member::{Member, MemberState};
 use crate::pace::FOUND_ROUNDS;
 
 /// The largest difference between the median and the corrected clock that is ignored.

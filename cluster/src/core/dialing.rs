@@ -13,10 +13,10 @@ use tracing::{debug, warn};
 
 use super::{Core, Output, Phase, Timer};
 use crate::backoff::Backoff;
-use crate::event::Member;
 use crate::id::{NodeId, Origin};
 use crate::link::Link;
 use crate::link::handshake::{Hello, Intent, Notice, Refusal};
+use crate::member::Member;
 use crate::pace::{GOOD_LINK, NOTICE_PAUSE};
 
 /// How long a member may be Up without a link before a warning is logged. It exceeds the default detection time.

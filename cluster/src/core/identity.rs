@@ -10,9 +10,10 @@ use rand::RngExt;
 use tracing::{error, warn};
 
 use super::{Core, Output, Phase, Reached, Timer};
-use crate::event::{ClusterEvent, Member};
+use crate::event::ClusterEvent;
 use crate::id::{Incarnation, NodeId};
 use crate::link::handshake::Refusal;
+use crate::member::Member;
 use crate::pace::REINCARNATION_PAUSE;
 
 impl Core {

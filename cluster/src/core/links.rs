@@ -11,11 +11,12 @@ use bytes::Bytes;
 
 use super::told::Level;
 use super::{Core, Output, Phase, Reading, Timer};
-use crate::event::{ClusterEvent, Member};
+use crate::event::ClusterEvent;
 use crate::id::NodeId;
 use crate::link::Link;
 use crate::link::frame::ControlFrame;
 use crate::link::handshake::PROTOCOL_WITH_PINGS;
+use crate::member::Member;
 
 /// Extra time to read buffered data before a silent link is closed. After a pause of this process, its timers fire
 /// before it has read what arrived in the meantime.

@@ -19,9 +19,9 @@ use std::time::Duration;
 use rand::{Rng, RngExt};
 
 use crate::config::ClusterConfig;
-use crate::event::{GoneReason, Member, MemberState};
 use crate::id::{Incarnation, NodeId, Origin};
 use crate::limits::MAX_FENCED;
+use crate::member::{GoneReason, Member, MemberState};
 use crate::pace::GREETINGS;
 
 /// How long a handshake counts as a sign of life while gossip has not shown the member yet.

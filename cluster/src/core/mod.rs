@@ -57,12 +57,12 @@ use self::told::{Level, Told};
 use crate::clock::WallMs;
 use crate::config::ClusterConfig;
 use crate::counters::ClusterStats;
-use crate::details::MemberDetails;
 use crate::error::StartError;
-use crate::event::{ClusterEvent, GoneReason, Member, MemberState};
+use crate::event::ClusterEvent;
 use crate::id::{Incarnation, NodeId, Origin};
 use crate::link::Link;
 use crate::link::handshake::Hello;
+use crate::member::{GoneReason, Member, MemberDetails, MemberState};
 
 /// An action for the shell to perform.
 #[derive(Debug)]

@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use super::{Core, Output, Phase};
 use crate::config::ClusterConfig;
-use crate::event::{ClusterEvent, Member, MemberState};
+use crate::event::ClusterEvent;
 use crate::id::{NodeId, Origin};
 use crate::limits::MAX_BROKEN_LINKS;
+use crate::member::{Member, MemberState};
 
 /// This node's report of its broken links, and the exclusions computed from all reports.
 #[derive(Debug, Default)]

@@ -19,10 +19,11 @@ use super::dialing::{Purpose, Reached};
 use super::{Core, Output, Phase, Timer};
 use crate::backoff::Backoff;
 use crate::error::StartError;
-use crate::event::{ClusterEvent, Member, MemberState};
+use crate::event::ClusterEvent;
 use crate::id::{Incarnation, NodeId};
 use crate::limits::MAX_ADDRS_PER_SEED;
 use crate::link::handshake::Refusal;
+use crate::member::{Member, MemberState};
 use crate::pace::{FOUND_ROUNDS, PROBE_MAX, PROBE_MIN};
 use crate::ports;
 

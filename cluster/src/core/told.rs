@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use tracing::{info, warn};
 
-use crate::event::{GoneReason, Member};
 use crate::id::NodeId;
 use crate::limits::MAX_LOGGED_ONCE;
+use crate::member::{GoneReason, Member};
 
 /// The log level of a line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,7 +8,17 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::clock::{ClockStatus, Correction, WallMs};
-use crate::event::Class;
+
+/// The traffic class of a frame. Order is preserved within a class, but not between classes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Class {
+    /// Heartbeats and goodbye frames, internal to this crate.
+    Control,
+    /// Operations, subscription interest and messages, in one ordered stream.
+    Stream,
+    /// Snapshots.
+    Bulk,
+}
 
 /// The size of the length field.
 pub const LENGTH_BYTES: usize = 4;

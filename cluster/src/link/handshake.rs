@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::codec;
 use crate::config::ClusterConfig;
-use crate::event::Member;
 use crate::id::{Incarnation, NodeId};
 use crate::limits::{MAX_ALIKE, MAX_CLUSTER_NAME_BYTES, MAX_HANDSHAKE_BYTES, MAX_INCARNATIONS};
+use crate::member::Member;
 
 /// The oldest link protocol version that this build supports. Clients have their own
 /// [versions](super::client::VERSIONS).

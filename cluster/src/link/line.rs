@@ -14,9 +14,8 @@ use parking_lot::Mutex;
 use tokio::io::AsyncWrite;
 use tokio::sync::Notify;
 
-use super::frame::header;
+use super::frame::{Class, header};
 use crate::clock::WallMs;
-use crate::event::Class;
 
 /// How long direct writes are suspended after a burst.
 const BURST_MS: u64 = 5;

@@ -21,7 +21,8 @@ use bytes::Bytes;
 use tokio::sync::Notify;
 
 use crate::config::ClusterConfig;
-use crate::event::{Class, Member};
+use crate::member::Member;
+pub use frame::Class;
 use line::Line;
 use outbox::{Outbox, PushRefused};
 

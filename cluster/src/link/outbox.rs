@@ -13,8 +13,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::frame::{ControlFrame, HEADER_BYTES};
-use crate::event::Class;
+use super::frame::{Class, ControlFrame, HEADER_BYTES};
 use crate::limits::CALM_BYTES;
 
 /// The number of stream bytes after which a queued bulk frame is sent.

@@ -128,8 +128,8 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::event::Class;
     use crate::id::Origin;
+    use crate::link::Class;
 
     fn frame(n: usize) -> ClusterEvent {
         ClusterEvent::Frame { from: Origin(0), class: Class::Stream, payload: Bytes::from(n.to_string()) }

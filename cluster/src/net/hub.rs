@@ -26,8 +26,8 @@ use crate::config::ClusterConfig;
 use crate::core::{Core, Output};
 use crate::counters::ClusterStats;
 use crate::error::StartError;
-use crate::event::Member;
 use crate::gossip::{DatagramCounters, Detoured, Gossip};
+use crate::member::Member;
 
 /// How long the main loop sleeps when the core has no timer pending.
 const IDLE: Duration = Duration::from_hours(1);

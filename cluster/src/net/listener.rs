@@ -19,13 +19,13 @@ use tracing::{debug, info, warn};
 use super::admission::{Client, Place};
 use super::hub::Hub;
 use super::{Listener, Stream, session};
-use crate::event::Member;
 use crate::limits::{CLIENT_FRAME_BYTES, MAX_PENDING_HANDSHAKES, MAX_PENDING_OF_ADDRESS};
 use crate::link::client::{self, Reception, decode_role};
 use crate::link::handshake::{
     Answer, Hello, Intent, PREFIX_BYTES, PROTOCOL_MAX, PROTOCOL_MIN, Refusal, Versions, decode_hello, decode_prefix,
     encode,
 };
+use crate::member::Member;
 use crate::seal::{is_sealed, other_keys};
 
 /// The delay after a failed accept. Accept fails when file descriptors run out, and an immediate retry would fail too.

@@ -18,10 +18,10 @@ use tracing::{debug, warn};
 
 use super::Stream;
 use super::hub::Hub;
-use crate::event::{Class, ClusterEvent};
-use crate::link::Link;
+use crate::event::ClusterEvent;
 use crate::link::frame::{ControlFrame, FrameDecoder, FrameError, header};
 use crate::link::line::Writer;
+use crate::link::{Class, Link};
 
 /// Frames are batched until a write reaches this size.
 const WRITE_BYTES: usize = 128 << 10;

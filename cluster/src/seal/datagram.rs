@@ -13,7 +13,7 @@ use futures::future::{BoxFuture, FutureExt};
 
 use super::{KeyMode, Seal};
 use crate::limits::MAX_DATAGRAM_BYTES;
-use crate::net::Datagrams;
+use crate::network::Datagrams;
 
 /// The first byte of an encrypted datagram. Plaintext gossip begins with a different byte.
 const MARK: u8 = 0xe5;

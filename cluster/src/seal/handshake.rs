@@ -11,7 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::{Key, KeyMode, Seal};
 use crate::link::client::{self, ClientRefusal, Reception};
 use crate::link::handshake::{Answer, PREFIX_BYTES, Refusal, Versions, decode_prefix, encode, frame};
-use crate::net::Stream;
+use crate::network::Stream;
 
 /// The version range that marks an encrypted connection. Nodes and clients use other ranges.
 pub const SEALED_VERSIONS: Versions = Versions { min: 201, max: 201 };

@@ -11,7 +11,6 @@
 
 mod datagram;
 mod handshake;
-mod keyring;
 mod stream;
 
 use std::fmt;
@@ -23,10 +22,10 @@ use futures::future::{BoxFuture, FutureExt};
 
 use self::datagram::SealedDatagrams;
 pub use self::handshake::{SEALED_VERSIONS, is_sealed, other_keys};
-pub use self::keyring::{Key, KeyError, KeyMode, Keyring, MAX_KEYS};
 pub use self::stream::LENGTH_BYTES;
 use self::stream::SealedStream;
-use crate::net::{Datagrams, Listener, Network, Stream};
+use crate::keyring::{Key, KeyMode, Keyring};
+use crate::network::{Datagrams, Listener, Network, Stream};
 
 /// A network that authenticates and encrypts traffic with the cluster key.
 #[derive(Clone)]

@@ -13,7 +13,7 @@ use futures::future::{BoxFuture, FutureExt};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::handshake::Opened;
-use crate::net::Stream;
+use crate::network::Stream;
 
 /// The size of the length prefix of each encrypted frame.
 pub const LENGTH_BYTES: usize = 2;

@@ -3,6 +3,7 @@ use proptest::prelude::*;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 
 use super::*;
+use crate::keyring::{KeyError, MAX_KEYS};
 
 fn seal(keys: &[&Key], mode: KeyMode, cluster: &str) -> Seal {
     let keys = keys.iter().map(|key| (*key).clone()).collect();

@@ -8,8 +8,6 @@ use std::path::PathBuf;
 
 use headcount_cluster::id::MAX_NODE_ID_BYTES;
 
-use super::source::Source;
-
 /// Why a configuration cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -139,6 +137,35 @@ impl fmt::Display for Advice {
         match self {
             Self::Nearest(name) => write!(f, "; did you mean `{name}`?"),
             Self::OneOf(names) => write!(f, "; there are {}", names.join(", ")),
+        }
+    }
+}
+
+/// Where a setting's value came from.
+//
+// Sources are tracked while the layers are read and are not stored in the finished configuration. Otherwise a value
+// set later in code would be reported with the source of the value that it replaced.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Source {
+    /// A line of a file.
+    File {
+        /// The file's path, as given.
+        path: PathBuf,
+        /// The line, counted from 1.
+        line: usize,
+    },
+    /// An environment variable.
+    Variable(String),
+    /// A command-line flag, with its dashes.
+    Flag(String),
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::File { path, line } => write!(f, "{}, line {line}", path.display()),
+            Self::Variable(name) | Self::Flag(name) => f.write_str(name),
         }
     }
 }

@@ -9,9 +9,8 @@ use std::path::Path;
 
 use toml::de::{DeTable, DeValue};
 
-use super::error::{Advice, ConfigError};
+use super::error::{Advice, ConfigError, Source};
 use super::setting::{SETTINGS, Setting, VARIABLE_PREFIX, Value};
-use super::source::Source;
 use super::{Config, encoding, pasted};
 
 /// Variables with the `HEADCOUNT_` prefix that belong to the CLI and are not settings.

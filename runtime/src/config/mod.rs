@@ -16,7 +16,6 @@ mod pasted;
 mod redis;
 mod resp;
 mod setting;
-mod source;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv6Addr, SocketAddr};
@@ -24,17 +23,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use headcount_cluster::keyring::MAX_KEYS;
 use headcount_cluster::limits::{DEFAULT_GRACE, MAX_PORTS};
-use headcount_cluster::seal::MAX_KEYS;
 use headcount_cluster::{ClusterConfig, Key, KeyMode, Keyring, NodeId, ports};
 use headcount_presence::HomeRequires;
 use headcount_presence::limits::{Limits, MAX_VOTERS};
 
-pub use error::{Advice, ConfigError};
+pub use error::{Advice, ConfigError, Source};
 pub use layers::Layers;
 pub use redis::{DESCRIBED, RedisConfig};
 pub use resp::RespConfig;
-pub use source::Source;
 
 /// The default listen address, which is reachable only from this machine.
 pub const DEFAULT_LISTEN: &str = "127.0.0.1:7946";

@@ -4,40 +4,41 @@
 //! the node immediately, as in a crash; [`Node::leave`] leaves the cluster gracefully first.
 
 mod builder;
-mod fleet;
-mod game;
 mod members;
 mod outcome;
-mod resp;
-mod save;
 #[cfg(feature = "resp")]
 mod tls;
 
 use std::fmt;
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::StreamExt;
-use headcount_cluster::{ClusterStats, Member};
-use headcount_presence::Stats;
+use headcount_cluster::{ClusterStats, Member, MemberDetails, NodeId, Origin};
+use headcount_presence::core::Shortfall;
 use headcount_presence::handle::Shared;
 pub use headcount_presence::{ClusterPresence, ReadyBy};
+use headcount_presence::{Error, ForgetError, Stats};
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
 
 pub use self::builder::NodeBuilder;
 pub(crate) use self::members::View;
 pub use self::members::{MemberEvent, Members};
-pub use self::outcome::{LeaveReport, NodeError, Ready, StopReason};
-use self::resp::RespFigures;
-pub use self::save::SaveError;
+pub use self::outcome::{LeaveReport, NodeError, Ready, SaveError, StopReason};
 #[cfg(feature = "resp")]
 pub(crate) use self::tls::Tls;
 use crate::config::Config;
-use crate::disk::Saver;
-use crate::requests::{Exchange, Requests};
-use crate::rooms::{Namespaces, Rooms, RoomsError, Store};
-use crate::site::Site;
+use crate::game::actors::{Actors, Hosted};
+use crate::game::leaderboard::Ranking;
+use crate::game::lease::Site;
+use crate::game::lock::Lock;
+use crate::game::rooms::{Namespaces, Rooms, RoomsError, Store};
+use crate::persistence::Saver;
+use crate::rpc::{Asked, Exchange, Requests};
 
 /// The time limit of a graceful leave: half for flushing unacknowledged writes, half for notifying the peers.
 pub const LEAVE_DEADLINE: Duration = Duration::from_secs(10);
@@ -47,6 +48,9 @@ pub const FINISH_DEADLINE: Duration = Duration::from_secs(2);
 
 /// How often a leaving node checks whether its peers have all its writes.
 pub const FLUSH_INTERVAL: Duration = Duration::from_millis(2);
+
+/// The name of the request that asks a node to sync its data file.
+const SAVE: &str = "headcount:save";
 
 /// A running node. Clones are handles to the same node, which stops immediately when the last one is dropped.
 ///
@@ -222,6 +226,196 @@ impl Node {
     pub fn digest(&self) -> u64 {
         self.shared.read(|state, _| state.digest())
     }
+
+    /// Returns a handle to the actors of one kind across the cluster. `kind` is the name under which all nodes register
+    /// the actor type.
+    pub fn actors<A: Hosted>(&self, kind: impl AsRef<str>) -> Actors<A> {
+        Actors::new(&self.site, kind.as_ref())
+    }
+
+    /// Opens a leaderboard over the hash at `key`. The first call sorts all fields of the hash, so keep the result.
+    /// Requires a tokio runtime, on which the leaderboard watches the hash for changes.
+    ///
+    /// # Errors
+    /// [`Error::WrongType`], and the errors of [`watch`](headcount_presence::Watching::watch).
+    pub async fn ranking(&self, key: impl AsRef<str>) -> Result<Ranking, Error> {
+        Ranking::open(&self.site, key.as_ref()).await
+    }
+
+    /// Acquires a cluster-wide lock, waiting until it is available. The lock is released when it is dropped or when
+    /// this node is gone. Waiters acquire it in no particular order.
+    ///
+    /// # Errors
+    /// [`Error::Closed`], [`Error::TooLarge`], [`Error::OutOfMemory`].
+    pub async fn lock(&self, name: impl AsRef<str>) -> Result<Lock, Error> {
+        Lock::wait_for(&self.site, name.as_ref()).await
+    }
+
+    /// Like [`lock`](Self::lock), but returns `None` if another caller holds the lock or has only just dropped it.
+    ///
+    /// # Errors
+    /// The errors of [`set_nx`](headcount_presence::Presence::set_nx). After an error, the caller does not hold the
+    /// lock.
+    pub async fn try_lock(&self, name: impl AsRef<str>) -> Result<Option<Lock>, Error> {
+        Lock::try_for(&self.site, name.as_ref()).await
+    }
+
+    /// Returns details of every other member that is Up or Down, sorted by name. They are at most one gossip interval
+    /// old.
+    pub fn member_details(&self) -> Vec<MemberDetails> {
+        let others = self.view.members.lock().iter().skip(1).cloned().collect::<Vec<_>>();
+        let details = self.view.details.lock();
+        let known = |member: &Member, state| {
+            details.iter().find(|known| known.member == *member && known.state == state).cloned()
+        };
+        let details =
+            |(member, state): (_, _)| known(&member, state).unwrap_or_else(|| MemberDetails::new(member, state));
+        others.into_iter().map(details).collect()
+    }
+
+    /// Returns the nodes that have timed out and may still return. Until they return, or for at most a day, they are
+    /// included in the total from which a majority is calculated.
+    pub fn given_up(&self) -> Vec<NodeId> {
+        self.shared.read(|state, _| state.given_up())
+    }
+
+    /// Returns the nodes with a `data_dir` that stopped without handing over their data and have not returned. Their
+    /// files may contain writes that this node lacks. [`forget`](Self::forget) removes a node from this list.
+    pub fn absent_disks(&self) -> Vec<NodeId> {
+        self.shared.read(|state, _| state.absent_keepers())
+    }
+
+    /// Makes a node that is waiting for the [rest of its cluster](NodeBuilder::fleet_size) continue without the
+    /// missing nodes and their data. Returns whether it was waiting.
+    pub fn proceed(&self) -> bool {
+        let had_waited = self.shared.write(|state, _| state.proceed());
+        if had_waited {
+            tracing::warn!(node = %self.me().node, "this node was told to go on without the rest of its fleet");
+            self.shared.wake();
+        }
+        had_waited
+    }
+
+    /// Why this node is waiting for the rest of its cluster, if it is.
+    pub(crate) fn shortfall(&self) -> Option<Shortfall> {
+        self.shared.read(|state, _| state.shortfall())
+    }
+
+    /// Removes a node that will not return. It no longer counts when a majority is calculated, and no node waits for
+    /// its data file. All linked nodes are notified, but nodes of version 0.1.0 still count it.
+    ///
+    /// # Errors
+    /// [`ForgetError`], in which case nothing has changed.
+    pub fn forget(&self, name: &str) -> Result<(), ForgetError> {
+        let node = NodeId::new(name).map_err(|_| ForgetError::Unknown)?;
+        let forgotten = self.shared.write(|state, _| state.forget_node(&node));
+        self.shared.wake();
+        forgotten
+    }
+
+    /// Waits until everything that this node currently has is on disk on the given number of `nodes`. This covers every
+    /// write that has returned, including pops, lock operations and atomic increments. If `nodes` is 1 and this node
+    /// has a [`data_dir`](NodeBuilder::data_dir), its own disk is used.
+    ///
+    /// Without this call, a write reaches the disk within a second. Concurrent callers share one sync. After
+    /// [`leave`](Self::leave), a call for one node reports whether this node's file is complete.
+    ///
+    /// # Errors
+    /// [`SaveError`], no later than the timeout `within`.
+    pub async fn save(&self, nodes: usize, within: Duration) -> Result<(), SaveError> {
+        let not_saved = |saved, reason| SaveError::NotSaved { wanted: nodes, saved, reason };
+        if let (Some(saver), 1) = (&self.saver, nodes) {
+            let late = |_| Err(format!("the disk has not answered within {within:?}"));
+            return timeout(within, saver.save()).await.unwrap_or_else(late).map_err(|reason| not_saved(0, reason));
+        }
+        // Each node replies once it has applied the writes in this node's version vector and synced its file. The
+        // vector also covers writes that home nodes made on the caller's behalf.
+        let requests = self.requests().within(within);
+        let found = requests.nodes(SAVE).len();
+        if found < nodes {
+            return Err(SaveError::TooFewDisks { wanted: nodes, found });
+        }
+        let vector: Vec<(Origin, u64)> = self.shared.read(|state, _| state.vector()).dots.into_iter().collect();
+        let asked = requests.ask_all::<Result<(), String>>(SAVE, &vector);
+        let mut replies = asked.map_err(|error| not_saved(0, error.to_string()))?;
+        let (mut saved, mut reason) = (0, "a node has left".to_owned());
+        while saved < nodes {
+            match replies.recv().await {
+                Some((_, Ok(Ok(())))) => saved += 1,
+                Some((node, Ok(Err(words)))) => reason = format!("on {node}, {words}"),
+                Some((_, Err(error))) => reason = error.to_string(),
+                None => return Err(not_saved(saved, reason)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks the other nodes with a `data_dir` to persist everything that this node currently has, until `wanted` of
+    /// them confirm. Retries after failures and includes nodes that join in the meantime. `saved` holds the number of
+    /// confirmations so far, for a caller that cancels the wait.
+    #[cfg(feature = "resp")]
+    pub(crate) async fn save_on_peers(&self, wanted: usize, saved: &mut usize) {
+        /// How long one slow node can delay the next attempt on the others.
+        const ATTEMPT: Duration = Duration::from_secs(10);
+        let vector: Vec<(Origin, u64)> = self.shared.read(|state, _| state.vector()).dots.into_iter().collect();
+        let requests = self.requests().within(ATTEMPT);
+        let mut confirmed = Vec::new();
+        let mut backoff = crate::game::lease::Backoff::default();
+        while confirmed.len() < wanted {
+            let missing = self.exchange.others(SAVE).into_iter().filter(|node| !confirmed.contains(node));
+            if let Ok(mut replies) = requests.ask_each::<Result<(), String>>(missing, SAVE, &vector) {
+                while let Some((node, reply)) = replies.recv().await {
+                    if let Ok(Ok(())) = reply {
+                        confirmed.push(node);
+                        *saved = confirmed.len();
+                    }
+                    if confirmed.len() == wanted {
+                        return;
+                    }
+                }
+            }
+            backoff.wait().await;
+        }
+    }
+
+    /// Serves save requests from other nodes until the returned set is dropped, if this node has a data file.
+    pub(crate) fn save_for_others(&self) -> JoinSet<()> {
+        let (mut task, requests, shared) = (JoinSet::new(), self.requests(), Arc::clone(&self.shared));
+        let Some(saver) = self.saver.clone() else { return task };
+        let save = move |asked: Asked<Vec<(Origin, u64)>>| {
+            let (shared, saver) = (Arc::clone(&shared), saver.clone());
+            async move {
+                let has_all = shared.wait_until(asked.deadline - Instant::now(), |state| state.knows(&asked.value));
+                if has_all.await { saver.save().await } else { Err("the writes have not arrived in time".to_owned()) }
+            }
+        };
+        task.spawn_local(async move {
+            // This fails only if the node is stopping.
+            if let Ok(_serving) = requests.serve(SAVE, save).await {
+                std::future::pending::<()>().await;
+            }
+        });
+        task
+    }
+
+    /// Returns the bound TCP address on which this node serves [Redis clients](NodeBuilder::resp), if any.
+    pub fn resp_address(&self) -> Option<SocketAddr> {
+        self.resp.address.get().copied()
+    }
+
+    /// Reads the files `resp.tls_certificate` and `resp.tls_key` again, and uses them for new connections of Redis
+    /// clients. Open connections continue. Returns `false` if this node uses no TLS.
+    ///
+    /// The CLI calls this on SIGHUP. The call blocks while it reads the two files.
+    ///
+    /// # Errors
+    /// [`NodeError::Resp`] names the setting whose file cannot be used. The node keeps its present certificate.
+    #[cfg(feature = "resp")]
+    pub fn reload_tls(&self) -> Result<bool, NodeError> {
+        let Some(tls) = self.resp.tls.get() else { return Ok(false) };
+        tls.reload(&self.me().node)?;
+        Ok(true)
+    }
 }
 
 /// A node's counters and gauges.
@@ -231,4 +425,17 @@ pub struct NodeStats {
     pub presence: Stats,
     /// Metrics for membership and links.
     pub cluster: ClusterStats,
+}
+
+/// State and metrics of the Redis protocol server.
+#[derive(Debug, Default)]
+pub(crate) struct RespFigures {
+    pub(crate) address: OnceLock<SocketAddr>,
+    #[cfg(feature = "resp")]
+    pub(crate) tls: OnceLock<Tls>,
+    pub(crate) connections: AtomicUsize,
+    pub(crate) commands: AtomicU64,
+    pub(crate) dropped: AtomicU64,
+    pub(crate) wrong_logins: AtomicU64,
+    pub(crate) refused: AtomicU64,
 }

@@ -1,4 +1,4 @@
-//! Results and errors of node startup and shutdown.
+//! Results and errors of node startup, shutdown and waiting for the disk.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -7,7 +7,7 @@ use headcount_cluster::{Member, NodeId, StartError};
 use headcount_presence::ReadyBy;
 
 use crate::config::ConfigError;
-use crate::disk::DiskError;
+use crate::persistence::DiskError;
 
 /// How a node became ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -116,6 +116,32 @@ pub enum NodeError {
         /// The setting.
         setting: &'static str,
         /// What is wrong with it.
+        reason: String,
+    },
+}
+
+/// Why writes could not be confirmed as durable. The writes are not rolled back.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum SaveError {
+    /// Fewer nodes with a `data_dir` are reachable than the caller requested.
+    #[error(
+        "too few nodes with a `data_dir` are in reach: {found} of {wanted}; set it on more nodes, or ask for fewer"
+    )]
+    TooFewDisks {
+        /// The number of nodes requested.
+        wanted: usize,
+        /// The number of reachable nodes with a `data_dir`.
+        found: usize,
+    },
+    /// A disk failed, or a node did not reply in time.
+    #[error("only {saved} of {wanted} nodes have the writes on disk: {reason}")]
+    NotSaved {
+        /// The number of nodes requested.
+        wanted: usize,
+        /// The number of nodes that confirmed.
+        saved: usize,
+        /// Why one of the other nodes did not confirm.
         reason: String,
     },
 }

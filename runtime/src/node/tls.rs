@@ -17,7 +17,7 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, RootCertStore, ServerConfig};
 use tokio_rustls::TlsAcceptor;
 
-use super::{Node, NodeError};
+use super::NodeError;
 use crate::config::RespConfig;
 
 #[derive(Debug)]
@@ -32,28 +32,19 @@ struct Files {
     key: PathBuf,
 }
 
-impl Node {
-    /// Reads the files `resp.tls_certificate` and `resp.tls_key` again, and uses them for new connections of Redis
-    /// clients. Open connections continue. Returns `false` if this node uses no TLS.
-    ///
-    /// The CLI calls this on SIGHUP. The call blocks while it reads the two files.
-    ///
-    /// # Errors
-    /// [`NodeError::Resp`] names the setting whose file cannot be used. The node keeps its present certificate.
-    pub fn reload_tls(&self) -> Result<bool, NodeError> {
-        let Some(tls) = self.resp.tls.get() else { return Ok(false) };
-        let config = tls.files.read(&self.me().node)?;
-        *tls.config.write() = config;
-        Ok(true)
-    }
-}
-
 impl Tls {
     /// Reads the files that the settings name, if any.
     pub(crate) fn load(node: &NodeId, settings: &RespConfig) -> Result<Option<Self>, NodeError> {
         let (Some(chain), Some(key)) = (&settings.tls_certificate, &settings.tls_key) else { return Ok(None) };
         let files = Files { chain: chain.clone(), key: key.clone() };
         Ok(Some(Self { config: RwLock::new(files.read(node)?), files }))
+    }
+
+    /// Reads the files again. After an error, the present certificate stays in use.
+    pub(super) fn reload(&self, node: &NodeId) -> Result<(), NodeError> {
+        let config = self.files.read(node)?;
+        *self.config.write() = config;
+        Ok(())
     }
 
     pub(crate) fn acceptor(&self) -> TlsAcceptor {

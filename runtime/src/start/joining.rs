@@ -10,8 +10,8 @@ use headcount_presence::core::{Restore, State};
 use tokio::sync::mpsc;
 
 use crate::config::Config;
-use crate::disk::{self, DataFile, Folder, SystemFolder};
 use crate::node::NodeError;
+use crate::persistence::{self, DataFile, Folder, SystemFolder};
 
 /// Validated settings.
 pub(super) struct Joining {
@@ -55,7 +55,7 @@ impl Joining {
             None => Box::new(SystemFolder::claim(&data_dir, &bound.config.node).await?),
         };
         let mut restore = Restore::new(bound.config.node.clone(), self.limits, now, seed);
-        let file = disk::read(folder, &bound.config, &mut restore).await?;
+        let file = persistence::read(folder, &bound.config, &mut restore).await?;
         let (cluster, events) = Cluster::join(bound).await?;
         Ok(Joined { state: restore.finish(&cluster.me()), cluster, events, file: Some(file), detection_time })
     }

@@ -3,10 +3,9 @@
 //! A simulation runs the same code on its own thread, inside a `LocalSet`.
 //!
 //! - `joining`: binding the port, loading the data file and contacting the seeds
-//! - `runner`: the thread's main loop; `clients`: serving client requests
+//! - `runner`: the thread's main loop
 //! - `outside`: the key file, HTTP and the Redis protocol, which a simulated node does not have
 
-mod clients;
 mod joining;
 mod outside;
 mod runner;
@@ -25,10 +24,10 @@ use tokio::task::JoinSet;
 use self::joining::{Joined, Joining};
 use self::outside::Outside;
 use self::runner::Runner;
-use crate::disk::{Folder, Writer};
+use crate::game::lease::{Site, Threads};
 use crate::node::{Node, NodeBuilder, NodeError, StopReason, View};
-use crate::requests::{Exchange, Links};
-use crate::site::{Site, Threads};
+use crate::persistence::{Folder, Writer};
+use crate::rpc::{Exchange, Links};
 
 impl NodeBuilder {
     /// Starts the node on its own thread. Returns once the node is listening and has contacted its seeds once. Use
@@ -128,9 +127,9 @@ async fn run(
     };
     let _saving = node.save_for_others();
     #[cfg(feature = "http")]
-    let _answering = crate::http::answer_others(node.clone());
+    let _answering = crate::server::http::answer_others(node.clone());
     #[cfg(feature = "metrics")]
-    let _telling = crate::figures::facade::tell(node.clone());
+    let _telling = crate::metrics::facade::tell(node.clone());
     let (orders, ordered) = mpsc::channel(1);
     match outside.map(|outside| outside.attend(&node)).transpose() {
         Err(error) => drop(started.send(Err(error))),

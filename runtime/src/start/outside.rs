@@ -21,7 +21,7 @@ pub(super) struct Outside {
 #[derive(Default)]
 pub(super) struct Doors {
     #[cfg(feature = "resp")]
-    resp: Option<crate::resp::OpenDoor>,
+    resp: Option<crate::server::resp::OpenDoor>,
 }
 
 impl Doors {
@@ -53,10 +53,10 @@ impl Outside {
             tokio::task::spawn_local(keys::follow(node.me().node, file.clone(), keyring));
         }
         #[cfg(feature = "http")]
-        crate::http::open(node, &self.config)?;
+        crate::server::http::open(node, &self.config)?;
         Ok(Doors {
             #[cfg(feature = "resp")]
-            resp: crate::resp::OpenDoor::open(node, &self.config)?,
+            resp: crate::server::resp::OpenDoor::open(node, &self.config)?,
         })
     }
 

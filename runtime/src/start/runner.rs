@@ -12,9 +12,9 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::clients::ServedClients;
 use super::outside::Doors;
 use crate::node::{FINISH_DEADLINE, FLUSH_INTERVAL, LEAVE_DEADLINE, LeaveReport, Node, Order, ReadyBy, StopReason};
+use crate::server::admin::service::ServedClients;
 
 /// How long a node waits for its first sync before it reports ready anyway. A disk failure is logged.
 const FIRST_SAVE: Duration = Duration::from_mins(1);

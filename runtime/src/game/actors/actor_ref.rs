@@ -1,0 +1,123 @@
+//! Actor references. Typed messages to an actor on the local node are passed without serialization.
+
+use std::fmt;
+use std::sync::Arc;
+
+use actix::{Handler, Message};
+use headcount_cluster::NodeId;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+use super::router::Door;
+use super::wire::Call;
+use super::{ActorError, Actors, Hosted, Updates};
+
+/// A location-transparent reference to one actor. Clones are cheap and can be used from any thread.
+pub struct ActorRef<A: Hosted> {
+    pub(super) actors: Actors<A>,
+    pub(super) id: Arc<str>,
+}
+
+impl<A: Hosted> ActorRef<A> {
+    /// Returns the actor's id.
+    pub fn id(&self) -> &str {
+        &self.id
+    }
+
+    /// Returns the node that runs or last ran the actor according to the local replica, or `None` if the actor does not
+    /// exist.
+    pub fn node(&self) -> Option<NodeId> {
+        Some(self.actors.door.kind.claim(&self.id).ok()??.node)
+    }
+
+    /// Sends a message and waits for the reply, retrying while the actor moves. The message is handled at most once.
+    ///
+    /// # Errors
+    /// [`ActorError`], which indicates whether the actor may have handled the message.
+    pub async fn ask<M>(&self, mut message: M) -> Result<M::Result, ActorError>
+    where
+        A: Handler<M>,
+        M: Message<Result: DeserializeOwned + Send> + Serialize + Send + 'static,
+    {
+        let Actors { door, cells } = &self.actors;
+        let (name, deadline) = (cells.calls.name_of::<M>()?, Instant::now() + door.within);
+        if let Some(cell) = cells.get(&self.id) {
+            let (reply, replied) = oneshot::channel();
+            cell.push(Box::new(move |turn| match turn {
+                Ok(turn) if !reply.is_closed() => turn.handle(message, |value| drop(reply.send(Ok(value)))),
+                Ok(_) | Err(_) => drop(reply.send(Err(message))),
+            }));
+            message = match timeout_at(deadline, replied).await {
+                Ok(Ok(Ok(value))) => return Ok(value),
+                Ok(Ok(Err(unhandled))) => unhandled,
+                Ok(Err(_)) => return Err(ActorError::unknown(&self.id, "its handler panicked or was stopped")),
+                Err(_) => return Err(ActorError::unknown(&self.id, format!("{:?} have passed", door.within))),
+            };
+        }
+        let json = encode(&message)?;
+        self.ask_through(&door.within(deadline - Instant::now()), name, &json).await
+    }
+
+    /// Like [`ask`](Self::ask), for a message given by its registered name and a value that serializes to its JSON.
+    pub async fn ask_by_name<R: DeserializeOwned>(
+        &self,
+        name: &str,
+        message: &impl Serialize,
+    ) -> Result<R, ActorError> {
+        self.ask_through(&self.actors.door, name, &encode(message)?).await
+    }
+
+    /// Sends a message without waiting. Delivery is at most once: the message is lost if the actor is moving or its
+    /// mailbox is full.
+    ///
+    /// # Errors
+    /// [`ActorError::NoSuchActor`] if the actor is not in the local replica, [`ActorError::Invalid`] or
+    /// [`ActorError::Node`].
+    pub fn tell<M>(&self, message: M) -> Result<(), ActorError>
+    where
+        A: Handler<M>,
+        M: Message + Serialize + Send + 'static,
+    {
+        let name = self.actors.cells.calls.name_of::<M>()?;
+        let Some(cell) = self.actors.cells.get(&self.id) else { return self.tell_by_name(name, &message) };
+        cell.push(Box::new(move |turn| drop(turn.map(|turn| turn.handle(message, drop)))));
+        Ok(())
+    }
+
+    /// Like [`tell`](Self::tell), for a message given by its registered name and a value that serializes to its JSON.
+    pub fn tell_by_name(&self, name: &str, message: &impl Serialize) -> Result<(), ActorError> {
+        self.actors.door.tell(&self.id, Call::Message(name), &encode(message)?)
+    }
+
+    /// Subscribes to the events that the actor emits from now on, without taking a seat.
+    ///
+    /// # Errors
+    /// [`ActorError::NoSuchActor`], [`ActorError::NotReached`], [`ActorError::Node`].
+    pub async fn follow(&self) -> Result<Updates<A::Event>, ActorError> {
+        Updates::open(&self.actors.door, &self.id, None).await
+    }
+
+    async fn ask_through<R: DeserializeOwned>(&self, door: &Door, name: &str, json: &[u8]) -> Result<R, ActorError> {
+        let reply = door.call(&self.id, Call::Message(name), json).await?;
+        let other_type = |error| ActorError::unknown(&self.id, format!("its reply is of another type: {error}"));
+        serde_json::from_slice(&reply).map_err(other_type)
+    }
+}
+
+impl<A: Hosted> Clone for ActorRef<A> {
+    fn clone(&self) -> Self {
+        Self { actors: self.actors.clone(), id: Arc::clone(&self.id) }
+    }
+}
+
+impl<A: Hosted> fmt::Debug for ActorRef<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ActorRef").field("id", &self.id).finish_non_exhaustive()
+    }
+}
+
+fn encode(message: &impl Serialize) -> Result<Vec<u8>, ActorError> {
+    serde_json::to_vec(message).map_err(|error| ActorError::invalid(format!("the message is no JSON: {error}")))
+}

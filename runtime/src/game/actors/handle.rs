@@ -1,0 +1,136 @@
+//! The `Actors` handle, which hosts, creates and looks up the actors of one kind.
+
+use std::any::Any;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use headcount_cluster::NodeId;
+use headcount_presence::Error;
+use tokio_util::sync::DropGuard;
+
+use super::cell::Cells;
+use super::host::host;
+use super::kind::Kind;
+use super::matchmaking::Matchmaker;
+use super::router::Door;
+use super::wire::Call;
+use super::{ActorError, ActorRef, Hosted, Pool, Seat};
+use crate::game::lease::Site;
+
+/// A handle to the actors of one kind on all nodes. Clones are cheap and can be used from any thread.
+pub struct Actors<A: Hosted> {
+    pub(super) door: Door,
+    pub(super) cells: Arc<Cells<A>>,
+}
+
+/// A guard that keeps this node hosting a kind. When it is dropped or the node leaves, the actors move to other hosts.
+#[derive(Debug)]
+#[must_use = "the node hosts until this is dropped"]
+pub struct Hosting {
+    _stop: DropGuard,
+}
+
+/// A match in a pool's list.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
+#[non_exhaustive]
+pub struct Listed {
+    /// The match's id.
+    pub id: String,
+    /// The node that runs or last ran the match.
+    pub node: NodeId,
+    /// The number of seats available to new players.
+    pub free: usize,
+}
+
+impl<A: Hosted> Actors<A> {
+    pub(crate) fn new(site: &Arc<Site>, kind: &str) -> Self {
+        Self::of(Kind::new(site, kind))
+    }
+
+    pub(super) fn of(kind: Arc<Kind>) -> Self {
+        Self { cells: Cells::of(&kind), door: Door::new(kind) }
+    }
+
+    /// Returns a handle with a different timeout for each call. The default of 15 seconds is long enough for a
+    /// failover.
+    #[must_use]
+    pub fn within(&self, deadline: Duration) -> Self {
+        Self { door: self.door.within(deadline), cells: Arc::clone(&self.cells) }
+    }
+
+    /// Makes this node a host for this kind, so that it runs new actors and takes over those of failed nodes. Waits
+    /// until the node is ready.
+    ///
+    /// # Errors
+    /// [`ActorError::Invalid`] if this node already hosts the kind, or [`ActorError::Node`].
+    pub async fn host(&self) -> Result<Hosting, ActorError> {
+        self.host_with(()).await
+    }
+
+    /// Like [`host`](Self::host), with a value, such as a database handle, that actors can access through
+    /// [`Here::data`](super::Here::data).
+    pub async fn host_with(&self, data: impl Any + Send + Sync) -> Result<Hosting, ActorError> {
+        let kind = &self.door.kind;
+        if !kind.site.ready().await {
+            return Err(Error::Closed.into());
+        }
+        let stop = kind.site.leaving.child_token();
+        let hosting = Hosting { _stop: stop.clone().drop_guard() };
+        host::<A>(Arc::clone(kind), Arc::new(data), stop.clone()).await?;
+        host::<Matchmaker>(kind.of_matchmakers(), Arc::new(()), stop).await?;
+        Ok(hosting)
+    }
+
+    /// Creates an actor on one of the hosts, unless one with this id exists. It lives until it calls `ctx.stop()`.
+    ///
+    /// # Errors
+    /// [`ActorError`]. It is safe to retry.
+    pub async fn create(&self, id: impl AsRef<str>) -> Result<ActorRef<A>, ActorError> {
+        let actor = self.get(id);
+        self.door.call(actor.id(), Call::Create, &[]).await?;
+        // Wait for the claim to replicate, so that `tell` finds the actor. It may already have ended.
+        drop(self.door.find(actor.id()).await);
+        Ok(actor)
+    }
+
+    /// Returns a reference to the actor with this id, without checking that it exists.
+    pub fn get(&self, id: impl AsRef<str>) -> ActorRef<A> {
+        ActorRef { actors: self.clone(), id: id.as_ref().into() }
+    }
+
+    /// Seats a player in an actor, using the seat reserved for that player or else a free one.
+    ///
+    /// # Errors
+    /// [`ActorError::NoSeat`], [`ActorError::NoSuchActor`], or any other error of a call.
+    pub async fn join(&self, id: impl AsRef<str>, player: impl AsRef<str>) -> Result<Seat<A>, ActorError> {
+        Seat::take(self.get(id), player.as_ref().to_owned()).await
+    }
+
+    /// Returns the pool with this name, whose matches have `seats` seats each. Encode options in the name, as in
+    /// `duel/eu`.
+    pub fn pool(&self, name: impl AsRef<str>, seats: usize) -> Pool<A> {
+        Pool::new(self.clone(), name.as_ref(), seats)
+    }
+
+    /// Returns the matches of a pool, sorted by id, from the local replica.
+    pub fn list(&self, pool: impl AsRef<str>) -> Vec<Listed> {
+        let kind = &self.door.kind;
+        let listed = |(free, id): (usize, String)| Some(Listed { node: kind.claim(&id).ok()??.node, id, free });
+        let mut matches: Vec<Listed> = kind.listed("pool", pool.as_ref()).into_iter().filter_map(listed).collect();
+        matches.sort_by(|a, b| a.id.cmp(&b.id));
+        matches
+    }
+}
+
+impl<A: Hosted> Clone for Actors<A> {
+    fn clone(&self) -> Self {
+        self.within(self.door.within)
+    }
+}
+
+impl<A: Hosted> fmt::Debug for Actors<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Actors").field("kind", &self.door.kind.name).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,40 @@
+//! Hosted actors: `actix` actors that run on one node of the cluster at a time and fail over to another node.
+//!
+//! [`Node::actors`](crate::Node::actors) returns the [`Actors`] handle for a kind. See `docs/actors.md` for a complete
+//! game.
+//!
+//! # Layout
+//! - public API: `hosted`, `context`, `handle`, `actor_ref`, `updates`, `seat`, `error`
+//! - shared by all nodes: `kind` (key layout), `placement_record` (placement records), `wire` (wire format), `router` (routing)
+//! - on a host: `host/` (placement), `cell` (the mailbox), `task` and `driver` (the actor's task), `registry` (the
+//!   message registry), `seat_assignment` (seat assignment)
+//! - `matchmaking/`: matchmaking
+
+mod actor_ref;
+mod cell;
+mod context;
+mod driver;
+mod error;
+mod handle;
+mod host;
+mod hosted;
+mod kind;
+mod matchmaking;
+mod placement_record;
+mod registry;
+mod router;
+mod seat;
+mod seat_assignment;
+mod task;
+mod updates;
+mod wire;
+
+pub use self::actor_ref::ActorRef;
+pub use self::context::Here;
+pub use self::error::ActorError;
+pub use self::handle::{Actors, Hosting, Listed};
+pub use self::hosted::Hosted;
+pub use self::matchmaking::{Found, Pool};
+pub use self::registry::Calls;
+pub use self::seat::Seat;
+pub use self::updates::{Update, Updates};

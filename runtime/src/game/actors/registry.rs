@@ -1,0 +1,103 @@
+//! Message registry: maps the names of an actor's messages to its handlers.
+
+use std::any::{TypeId, type_name};
+use std::fmt;
+
+use actix::dev::MessageResponse as _;
+use actix::{Handler, Message};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::oneshot;
+
+use super::cell::Turn;
+use super::wire::Verdict;
+use super::{ActorError, Hosted};
+use crate::rpc::Owed;
+
+/// Decodes a message, hands it to the actor, and sends the reply.
+pub(super) type Serve<A> = fn(Turn<'_, A>, &[u8], Owed);
+
+/// The messages that callers may send to an actor; see [`Hosted::calls`].
+pub struct Calls<A: Hosted>(Vec<(&'static str, TypeId, Serve<A>)>);
+
+impl<A: Hosted> Calls<A> {
+    pub(super) fn of_actor() -> Self {
+        let mut calls = Self(Vec::new());
+        A::calls(&mut calls);
+        calls
+    }
+
+    /// Registers a message type. Other nodes and JavaScript identify it by `name`, so keep the name if you rename the
+    /// type.
+    ///
+    /// # Panics
+    /// If another message is already registered under this name.
+    #[track_caller]
+    pub fn on<M>(&mut self, name: &'static str) -> &mut Self
+    where
+        A: Handler<M>,
+        M: Message<Result: Serialize> + DeserializeOwned + 'static,
+    {
+        assert!(self.by_name(name).is_err(), "two messages of {} have the name {name:?}", type_name::<A>());
+        self.0.push((name, TypeId::of::<M>(), serve::<A, M>));
+        self
+    }
+
+    pub(super) fn name_of<M: 'static>(&self) -> Result<&'static str, ActorError> {
+        let found = self.0.iter().find(|(_, of, _)| *of == TypeId::of::<M>()).map(|(name, ..)| *name);
+        found.ok_or_else(|| {
+            ActorError::invalid(format!(
+                "add `calls.on::<{}>(\"..\")` to `Hosted::calls` of {}",
+                type_name::<M>(),
+                type_name::<A>()
+            ))
+        })
+    }
+
+    pub(super) fn by_name(&self, name: &str) -> Result<Serve<A>, String> {
+        let found = self.0.iter().find(|(known, ..)| *known == name).map(|(.., serve)| *serve);
+        found.ok_or_else(|| format!("the actor takes no message \"{name:.64}\", only {self:?}"))
+    }
+}
+
+impl<A: Hosted> fmt::Debug for Calls<A> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.0.iter().map(|(name, ..)| name)).finish()
+    }
+}
+
+fn serve<A, M>(turn: Turn<'_, A>, json: &[u8], owed: Owed)
+where
+    A: Hosted + Handler<M>,
+    M: Message<Result: Serialize> + DeserializeOwned + 'static,
+{
+    match serde_json::from_slice::<M>(json) {
+        Ok(message) => turn.handle(message, |reply| match serde_json::to_vec(&reply) {
+            Ok(json) => Verdict::Done.give(owed, &json),
+            Err(error) => Verdict::Failed(format!("its reply is no JSON: {error}")).give(owed, &[]),
+        }),
+        Err(error) => turn.here.0.cell.kind.refuse(owed, format!("the message is no {}: {error}", type_name::<M>())),
+    }
+}
+
+impl<A: Hosted> Turn<'_, A> {
+    /// Calls the handler. If it replies synchronously, a snapshot that is due is written before the reply.
+    pub(super) fn handle<M: Message>(mut self, message: M, reply: impl FnOnce(M::Result) + 'static)
+    where
+        A: Handler<M>,
+    {
+        let (give, mut given) = oneshot::channel();
+        self.actor.handle(message, self.ctx).handle(self.ctx, Some(give));
+        if let Ok(value) = given.try_recv() {
+            self.save_if_due();
+            return reply(value);
+        }
+        let owing = self.here.owe();
+        tokio::task::spawn_local(async move {
+            if let Ok(value) = given.await {
+                reply(value);
+            }
+            drop(owing);
+        });
+    }
+}

@@ -1,0 +1,138 @@
+//! Call routing: delivers a call to the node that hosts the actor.
+//!
+//! The caller routes by its local replica, which may be stale. A node that does not run the actor rejects the call, and
+//! the caller retries until its deadline. Invariant: a message that may have reached a handler is never resent.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use headcount_cluster::NodeId;
+use headcount_presence::Error;
+use tokio::time::{Instant, timeout_at};
+
+use super::ActorError;
+use super::error::check_name;
+use super::kind::Kind;
+use super::placement_record::Claim;
+use super::wire::{Call, Verdict};
+use crate::game::lease::Backoff;
+use crate::rpc::transport::To;
+use crate::rpc::{RequestError, Requests, envelope};
+
+/// The default call timeout. It is longer than a failover with the default settings.
+const WITHIN: Duration = Duration::from_secs(15);
+
+/// No retry starts this close to the deadline, because it could turn a definite failure into an unknown outcome.
+const LAST_ATTEMPT: Duration = Duration::from_millis(150);
+
+#[derive(Clone)]
+pub(super) struct Door {
+    pub(super) kind: Arc<Kind>,
+    pub(super) within: Duration,
+}
+
+impl Door {
+    pub(super) fn new(kind: Arc<Kind>) -> Self {
+        Self { kind, within: WITHIN }
+    }
+
+    pub(super) fn within(&self, within: Duration) -> Self {
+        Self { kind: Arc::clone(&self.kind), within: within.min(Duration::from_hours(24 * 365)) }
+    }
+
+    /// Makes a call, with retries. Calls other than messages are idempotent, so they are also retried after an unknown
+    /// outcome.
+    pub(super) async fn call(&self, id: &str, call: Call<'_>, value: &[u8]) -> Result<Bytes, ActorError> {
+        check_name("the id of an actor", id)?;
+        let (deadline, request) = (Instant::now() + self.within, call.seal(id, value));
+        let (mut backoff, mut unknown) = (Backoff::default(), None);
+        loop {
+            let error = match self.attempt(id, call, request.clone(), deadline).await {
+                Err(error @ ActorError::NotReached { .. }) => error,
+                Err(error @ ActorError::Unknown { .. }) if !matches!(call, Call::Message(_)) => {
+                    unknown.insert(error).clone()
+                }
+                outcome => return outcome,
+            };
+            if Instant::now() + LAST_ATTEMPT >= deadline {
+                return Err(unknown.unwrap_or(error));
+            }
+            backoff.wait().await;
+        }
+    }
+
+    /// Sends a one-way call, without retries.
+    pub(super) fn tell(&self, id: &str, call: Call<'_>, value: &[u8]) -> Result<(), ActorError> {
+        let (kind, request) = (&self.kind, call.seal(id, value));
+        Requests::new(&kind.site.exchange).check(&request).map_err(ActorError::invalid)?;
+        let claim = kind.claim(id)?.ok_or_else(|| ActorError::NoSuchActor { id: id.to_owned() })?;
+        if claim.node == kind.site.me {
+            kind.site.exchange.tell_itself(&kind.served, request);
+        } else {
+            kind.site.exchange.tell(&To::Nodes(vec![claim.node]), &kind.served, &[&request]);
+        }
+        Ok(())
+    }
+
+    /// Returns an actor's claim, waiting for it to replicate if necessary.
+    pub(super) async fn find(&self, id: &str) -> Result<Claim, ActorError> {
+        let (deadline, mut backoff) = (Instant::now() + self.within, Backoff::default());
+        loop {
+            match self.claim(id, deadline).await {
+                Err(ActorError::NotReached { .. }) if Instant::now() < deadline => backoff.wait().await,
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn claim(&self, id: &str, deadline: Instant) -> Result<Claim, ActorError> {
+        if let Some(claim) = self.kind.claim(id)? {
+            return Ok(claim);
+        }
+        // The actor may just have been created, so ask the home node. Boxed to keep this rare path out of every call's
+        // future.
+        Err(match Box::pin(timeout_at(deadline, self.kind.swap(id, None, None))).await {
+            Ok(Ok(true)) => ActorError::NoSuchActor { id: id.to_owned() },
+            Ok(Err(Error::Closed)) => Error::Closed.into(),
+            Ok(Err(error)) => not_reached(id, error),
+            Ok(Ok(false)) | Err(_) => not_reached(id, "this node has not heard yet where it runs"),
+        })
+    }
+
+    async fn host(&self, id: &str, call: Call<'_>, deadline: Instant) -> Result<NodeId, ActorError> {
+        match call {
+            Call::Create if self.kind.site.presence.shared().read(|state, _| state.is_closed()) => {
+                Err(Error::Closed.into())
+            }
+            Call::Create => self.kind.host_for(id).ok_or_else(|| self.no_host(id)),
+            Call::Message(_) | Call::Seat(..) => Ok(self.claim(id, deadline).await?.node),
+        }
+    }
+
+    async fn attempt(&self, id: &str, call: Call<'_>, request: Bytes, deadline: Instant) -> Result<Bytes, ActorError> {
+        let host = self.host(id, call, deadline).await?;
+        let requests = Requests::new(&self.kind.site.exchange).within(deadline - Instant::now());
+        let reply = requests.ask_bytes(host, &self.kind.served, request).await.map_err(|error| match error {
+            RequestError::Closed => Error::Closed.into(),
+            RequestError::TooLarge { .. } => ActorError::invalid(error),
+            _ if error.may_have_been_carried_out() => ActorError::unknown(id, error),
+            _ if self.kind.hosts().is_empty() => self.no_host(id),
+            _ => not_reached(id, error),
+        })?;
+        let (verdict, value) = envelope::open::<Verdict>(&reply).map_err(|error| ActorError::unknown(id, error))?;
+        verdict.into_result(id).map(|()| value)
+    }
+
+    pub(super) fn no_host(&self, id: &str) -> ActorError {
+        let kind = &self.kind.of_matches().name;
+        not_reached(
+            id,
+            format!("no node in reach hosts {kind:?}; one has to call `host()`, and keep what that returns"),
+        )
+    }
+}
+
+fn not_reached(id: &str, reason: impl std::fmt::Display) -> ActorError {
+    ActorError::NotReached { id: id.to_owned(), reason: reason.to_string() }
+}

@@ -1,0 +1,155 @@
+//! Event streams of an actor's players and followers.
+//!
+//! Events are sent over pub/sub, so the notification that the actor has ended can be lost. A reader therefore checks
+//! the claim when idle, and a player verifies its seat after each gap.
+
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::stream::BoxStream;
+use futures::{FutureExt as _, Stream, StreamExt as _};
+use headcount_presence::{Event, Presence as _, Subscription};
+use parking_lot::Mutex;
+use serde::de::DeserializeOwned;
+use tokio::time::timeout;
+
+use super::ActorError;
+use super::router::Door;
+use super::wire::{Call, News, SeatCall};
+use crate::rpc::envelope;
+
+/// The idle time after which a reader checks whether the actor still exists.
+const SILENCE: Duration = Duration::from_secs(1);
+
+/// An update that a player or follower receives from an actor.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Update<E> {
+    /// An event emitted by the actor.
+    Event(E),
+    /// Events may have been lost, or the actor was restored from its last snapshot. Request its full state.
+    Gap,
+    /// The actor failed permanently, for this reason. This is the last update.
+    Failed(String),
+    /// This node has left the cluster. This is the last update, but the actor may still be running, and a player can
+    /// rejoin it through another node.
+    Closed,
+}
+
+/// A stream of [`Update`]s. It continues when the actor moves, and ends when the actor ends or this node stops.
+pub struct Updates<E>(
+    /// The mutex is never locked. It makes the type `Sync`, so that a task can hold a `&Seat` across an `await`.
+    Mutex<BoxStream<'static, Update<E>>>,
+);
+
+struct Reader {
+    door: Door,
+    id: Arc<str>,
+    birth: Box<str>,
+    player: Option<String>,
+    subscription: Subscription,
+    /// Whether the subscription may still contain events from before the player joined.
+    is_early: bool,
+    doubts_seat: bool,
+    has_ended: bool,
+}
+
+impl<E: DeserializeOwned + Send + 'static> Updates<E> {
+    /// Subscribes to an actor's events. With a `player`, the stream also ends when that player loses the seat.
+    pub(super) async fn open(door: &Door, id: &Arc<str>, player: Option<String>) -> Result<Self, ActorError> {
+        let subscription = door.kind.site.presence.subscribe(door.kind.key("events", id)).await?;
+        let birth = door.find(id).await?.birth;
+        let (door, id) = (door.within(SILENCE), Arc::clone(id));
+        let reader = Reader {
+            is_early: player.is_some(),
+            door,
+            id,
+            birth,
+            player,
+            subscription,
+            doubts_seat: false,
+            has_ended: false,
+        };
+        let updates = futures::stream::unfold(reader, |mut reader| async { Some((reader.next().await?, reader)) });
+        Ok(Self(Mutex::new(updates.fuse().boxed())))
+    }
+
+    /// Returns the next update, or `None` after the last. Cancel safe: no update is lost.
+    pub async fn recv(&mut self) -> Option<Update<E>> {
+        self.next().await
+    }
+}
+
+impl Reader {
+    async fn next<E: DeserializeOwned>(&mut self) -> Option<Update<E>> {
+        if std::mem::take(&mut self.is_early) && !self.skip_to_seat() {
+            self.doubts_seat = true;
+            return Some(Update::Gap);
+        }
+        // The last events may arrive after the claim's removal, so end only after two checks in a row miss it.
+        let mut was_missing = false;
+        while !self.has_ended && self.has_seat().await {
+            if let Ok(event) = timeout(SILENCE, self.subscription.recv()).await {
+                self.has_ended = event.is_none();
+                if let Some(update) = event.map_or(Some(Update::Closed), |event| self.understand(event)) {
+                    return Some(update);
+                }
+            } else if let Ok(claim) = self.door.kind.claim(&self.id) {
+                let is_missing = claim.is_none_or(|claim| claim.birth != self.birth);
+                self.has_ended = std::mem::replace(&mut was_missing, is_missing) && is_missing;
+            }
+        }
+        None
+    }
+
+    /// Discards events up to the player's `Seated` marker and returns whether it was found. The host sends the marker
+    /// before its reply, so by now it has either arrived or been lost.
+    fn skip_to_seat(&mut self) -> bool {
+        let mut waiting = std::iter::from_fn(|| self.subscription.recv().now_or_never()?).filter_map(news);
+        waiting.any(|(news, name)| matches!(news, News::Seated) && self.player.as_ref().is_some_and(|own| *own == name))
+    }
+
+    fn understand<E: DeserializeOwned>(&mut self, event: Event) -> Option<Update<E>> {
+        match news(event) {
+            Some((News::Seated, _)) => None,
+            Some((News::Event, json)) => Some(serde_json::from_slice(&json).map_or(Update::Gap, Update::Event)),
+            Some((News::Ended { failure }, _)) => {
+                self.has_ended = true;
+                failure.map(Update::Failed)
+            }
+            Some((News::Resumed, _)) | None => {
+                self.doubts_seat = true;
+                Some(Update::Gap)
+            }
+        }
+    }
+
+    async fn has_seat(&mut self) -> bool {
+        let Some(player) = self.player.as_ref().filter(|_| self.doubts_seat) else { return true };
+        let checked = Box::pin(self.door.call(&self.id, Call::Seat(SeatCall::Check, player), &[])).await;
+        self.doubts_seat = matches!(checked, Err(ActorError::NotReached { .. } | ActorError::Unknown { .. }));
+        !matches!(checked, Err(ActorError::NoSeat { .. }))
+    }
+}
+
+impl<E> Stream for Updates<E> {
+    type Item = Update<E>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Update<E>>> {
+        self.0.get_mut().poll_next_unpin(context)
+    }
+}
+
+impl<E> fmt::Debug for Updates<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Updates").finish_non_exhaustive()
+    }
+}
+
+/// Decodes a message. Returns `None` for a gap or an undecodable header.
+fn news(event: Event) -> Option<(News, Bytes)> {
+    if let Event::Message { payload, .. } = event { envelope::open(&payload).ok() } else { None }
+}

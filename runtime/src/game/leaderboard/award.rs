@@ -1,0 +1,56 @@
+//! Idempotent leaderboard awards: points are added at most once for each match.
+//!
+//! No operation writes two keys atomically, so a crash could separate a total from its deduplication marker. A player's
+//! total and recent matches are therefore stored in one string, the *record*, which is updated with `compare_and_set`.
+//! The hash holds only a copy of the total, which a repeated award rewrites.
+//!
+//! A record is a sequence of 8-byte little-endian words: the total, then the XXH3-64 of each match, newest first.
+
+use headcount_presence::integer::integer;
+use headcount_presence::{ClusterPresence, Error, Presence as _, TryAgain};
+use tokio::time::Instant;
+
+use crate::game::lease::Backoff;
+
+const REMEMBERED: usize = 64;
+
+pub(super) fn record_key(ranking: &str, player: &str) -> String {
+    format!("headcount:awarded:1:{}:{ranking}:{player}", ranking.len())
+}
+
+pub(crate) async fn award(
+    presence: &ClusterPresence,
+    ranking: &str,
+    player: &str,
+    for_match: &str,
+    points: i64,
+) -> Result<i64, Error> {
+    let (key, mark) = (record_key(ranking, player), xxhash_rust::xxh3::xxh3_64(for_match.as_bytes()).to_le_bytes());
+    let deadline = Instant::now() + presence.shared().read(|state, _| state.limits().home_wait);
+    let (mut backoff, mut is_counted) = (Backoff::default(), false);
+    while Instant::now() < deadline {
+        let shown = presence.hget(ranking, player).await?;
+        let record = presence.get(&key).await?;
+        let (sum, marks) = match record.as_deref().and_then(|record| record.as_chunks().0.split_first()) {
+            Some((sum, marks)) => (i64::from_le_bytes(*sum), marks),
+            None => (shown.as_deref().map_or(Ok(0), integer)?, &[][..]),
+        };
+        is_counted |= marks.contains(&mark);
+        if is_counted {
+            presence.hset(ranking, player, sum).await?;
+            // If the record has changed in the meantime, this copy may have overwritten a newer one, so retry.
+            if presence.compare_and_set(&key, record.as_deref(), record.as_deref()).await? {
+                return Ok(sum);
+            }
+        } else {
+            let head = [sum.checked_add(points).ok_or(Error::Overflow)?.to_le_bytes(), mark];
+            let new: Vec<u8> = head.iter().chain(marks.iter().take(REMEMBERED - 1)).flatten().copied().collect();
+            is_counted = presence.compare_and_set(&key, record.as_deref(), Some(&new)).await?;
+            if is_counted {
+                continue;
+            }
+        }
+        backoff.wait().await;
+    }
+    Err(if is_counted { Error::OutcomeUnknown } else { Error::TryAgain(TryAgain::Overloaded) })
+}

@@ -1,0 +1,112 @@
+//! Leaderboards: the fields of a hash, sorted by their integer values.
+//!
+//! - `index`: the sorted index, built only on nodes that use it
+//! - `award`: idempotent awards
+
+pub(crate) mod award;
+mod index;
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use headcount_presence::integer::integer;
+use headcount_presence::{Error, Presence as _};
+use tokio::sync::OnceCell;
+
+pub(crate) use self::index::{Follower, Order};
+use crate::game::lease::{Site, at_once};
+
+/// A leaderboard: the players in a hash, sorted by points in descending order. Reads use the local replica.
+///
+/// Fields whose values are not integers are ignored. Clones are cheap. The node maintains the sorted index until the
+/// last clone is dropped.
+#[derive(Clone)]
+pub struct Ranking {
+    site: Arc<Site>,
+    key: Arc<str>,
+    follower: Arc<OnceCell<Follower>>,
+}
+
+/// A player in a [`Ranking`].
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
+#[non_exhaustive]
+pub struct Ranked {
+    /// The rank, starting at 1. Players with equal points share a rank and are listed by name.
+    pub place: usize,
+    /// The player's name, which is the hash field.
+    pub player: String,
+    /// The player's score, which is the field's value.
+    pub points: i64,
+}
+
+impl Ranking {
+    pub(crate) async fn open(site: &Arc<Site>, key: &str) -> Result<Self, Error> {
+        at_once(site.presence.hlen(key))?;
+        let follower = site.part(key, OnceCell::new);
+        follower.get_or_try_init(async || Follower::start(&site.presence, key.as_bytes())).await?;
+        Ok(Self { site: Arc::clone(site), key: key.into(), follower })
+    }
+
+    /// Returns up to `count` players with the most points, highest first.
+    pub fn top(&self, count: usize) -> Vec<Ranked> {
+        self.read(|order| order.stretch(0, count))
+    }
+
+    /// Returns a player's rank and points, or `None` if the player is not on the leaderboard.
+    pub fn place(&self, player: &str) -> Option<Ranked> {
+        self.read(|order| {
+            let points = self.points(player)?;
+            Some(Ranked { place: order.place_of(points), player: player.to_owned(), points })
+        })
+    }
+
+    /// Returns a player and up to `count` neighbours on each side. Empty if the player is not on the leaderboard.
+    pub fn around(&self, player: &str, count: usize) -> Vec<Ranked> {
+        let around = |order: &Order| {
+            let at = order.position_of(self.points(player)?, Bytes::copy_from_slice(player.as_bytes()))?;
+            Some(order.stretch(at.saturating_sub(count), count.saturating_add(at.min(count) + 1)))
+        };
+        // Retry, because the player's points may change between reading the index and reading the hash.
+        (0..16).find_map(|_| self.read(around)).unwrap_or_default()
+    }
+
+    /// Returns the number of players on the leaderboard.
+    pub fn players(&self) -> usize {
+        self.read(Order::len)
+    }
+
+    /// Adds points for a match and returns the player's total. The call is idempotent: it adds nothing if `for_match`
+    /// is among the player's last 64 awarded matches.
+    ///
+    /// After the first award, change a player's points only with this method and [`remove`](Self::remove).
+    ///
+    /// # Errors
+    /// The errors of [`compare_and_set`](headcount_presence::Presence::compare_and_set). It is safe to retry.
+    pub async fn award(&self, player: &str, for_match: &str, points: i64) -> Result<i64, Error> {
+        award::award(&self.site.presence, &self.key, player, for_match, points).await
+    }
+
+    /// Removes a player and the player's award history.
+    ///
+    /// # Errors
+    /// [`Error::Closed`].
+    pub async fn remove(&self, player: &str) -> Result<(), Error> {
+        self.site.presence.del(award::record_key(&self.key, player)).await?;
+        self.site.presence.hdel(&*self.key, player).await.map(drop)
+    }
+
+    fn points(&self, player: &str) -> Option<i64> {
+        integer(&at_once(self.site.presence.hget(&*self.key, player)).ok()??).ok()
+    }
+
+    fn read<T>(&self, read: impl FnOnce(&Order) -> T) -> T {
+        self.follower.get().expect("`open` has made it").read(read)
+    }
+}
+
+impl fmt::Debug for Ranking {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Ranking").field("key", &self.key).finish_non_exhaustive()
+    }
+}

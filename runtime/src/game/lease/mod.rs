@@ -1,0 +1,137 @@
+//! Node services shared by hosted actors, locks and leaderboards.
+//!
+//! These features are built on presence commands, on requests, and on internals of the presence crate: its shared state
+//! (readiness, links, limits), waiting for replication, and watches with larger queues. This module adds:
+//!
+//! - `renewal`: the node's lease, which bounds how long it may hold actors and locks without renewal
+//! - `threads`: the threads that run their tasks
+
+pub(crate) mod renewal;
+mod threads;
+
+use std::any::{Any, TypeId};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use headcount_cluster::{Member, NodeId, Origin};
+use headcount_presence::ClusterPresence;
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use self::renewal::Leases;
+#[cfg(feature = "resp")]
+pub(crate) use self::threads::Spawner;
+pub(crate) use self::threads::Threads;
+use crate::rpc::Exchange;
+
+/// How long a leaving node waits for its actors to move. `LAST_CALL` then bounds the wait to release its lease.
+const HANDOVER: Duration = Duration::from_secs(3);
+const LAST_CALL: Duration = Duration::from_secs(1);
+
+type Parts = BTreeMap<(TypeId, String), Weak<dyn Any + Send + Sync>>;
+
+pub(crate) struct Site {
+    pub(crate) me: NodeId,
+    pub(crate) presence: ClusterPresence,
+    pub(crate) exchange: Arc<Exchange>,
+    pub(crate) threads: Threads,
+    pub(crate) leases: Leases,
+    /// Cancelled to make the hosts hand over their actors.
+    pub(crate) leaving: CancellationToken,
+    /// Tracks the hosts that have not finished handing over.
+    pub(crate) hosts: TaskTracker,
+    pub(crate) actors: AtomicUsize,
+    pub(crate) saved_bytes: AtomicU64,
+    started_as: Origin,
+    tokens: AtomicU64,
+    parts: Mutex<Parts>,
+}
+
+impl Site {
+    pub(crate) fn new(
+        me: &Member,
+        presence: ClusterPresence,
+        exchange: Arc<Exchange>,
+        threads: Threads,
+        detection_time: Duration,
+    ) -> Self {
+        Self {
+            me: me.node.clone(),
+            presence,
+            exchange,
+            threads,
+            leases: Leases::new(detection_time),
+            leaving: CancellationToken::new(),
+            hosts: TaskTracker::new(),
+            actors: AtomicUsize::new(0),
+            saved_bytes: AtomicU64::new(0),
+            started_as: me.origin(),
+            tokens: AtomicU64::new(1),
+            parts: Mutex::default(),
+        }
+    }
+
+    /// Returns a token that is unique across all nodes and restarts.
+    pub(crate) fn token(&self) -> String {
+        format!("{:016x}{:x}", self.started_as.0, self.tokens.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Returns this node's shared instance of `T` for `name`, creating it if needed. It lives while it is referenced.
+    pub(crate) fn part<T: Any + Send + Sync>(&self, name: &str, make: impl FnOnce() -> T) -> Arc<T> {
+        let (mut parts, key) = (self.parts.lock(), (TypeId::of::<T>(), name.to_owned()));
+        parts.get(&key).and_then(|part| part.upgrade()?.downcast().ok()).unwrap_or_else(|| {
+            let part = Arc::new(make());
+            parts.retain(|_, part| part.strong_count() > 0);
+            parts.insert(key, Arc::downgrade(&part) as _);
+            part
+        })
+    }
+
+    /// Waits until the node has loaded the cluster's data. Returns false if it leaves or stops first.
+    pub(crate) async fn ready(&self) -> bool {
+        let mut backoff = Backoff::default();
+        while !self.leaving.is_cancelled() && self.presence.shared().read(|state, _| state.ready().is_none()) {
+            backoff.wait().await;
+        }
+        !self.leaving.is_cancelled()
+    }
+
+    /// Hands over all actors, then releases the lease so that other nodes need not wait for it to expire.
+    pub(crate) async fn leave(&self) {
+        self.leaving.cancel();
+        self.hosts.close();
+        let _ = timeout(HANDOVER, self.hosts.wait()).await;
+        // Keep the lease while any actor remains: a handler that is blocking its thread may still act.
+        if self.actors.load(Ordering::Acquire) == 0 {
+            let _ = timeout(LAST_CALL, self.end_lease()).await;
+        }
+    }
+
+    /// Stops the lease and all tasks. Called when the node has stopped.
+    pub(crate) fn close(&self) {
+        self.leaving.cancel();
+        self.leases.close();
+        self.threads.close();
+    }
+}
+
+/// Returns the result of a command that completes synchronously on the local replica. Panics if it would wait.
+pub(crate) fn at_once<T>(command: impl Future<Output = T>) -> T {
+    command.now_or_never().expect("a command that needs no home and no confirmation does not wait")
+}
+
+/// Exponential backoff from 1 to 100 ms. It starts short because most retries only wait for a write to replicate.
+#[derive(Default)]
+pub(crate) struct Backoff(Duration);
+
+impl Backoff {
+    pub(crate) async fn wait(&mut self) {
+        self.0 = (self.0 * 2).clamp(Duration::from_millis(1), Duration::from_millis(100));
+        sleep(self.0).await;
+    }
+}

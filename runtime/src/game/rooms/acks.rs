@@ -1,0 +1,89 @@
+//! Acknowledgements: the sockets' replies to a packet, collected in a [round](super::ack_collector).
+//!
+//! A node sends its final response once each of its selected sockets has replied, dropped the packet or disconnected.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use headcount_cluster::NodeId;
+
+use super::ack_collector::Round;
+use super::namespace::Namespace;
+use crate::rpc::transport::To;
+use crate::rpc::{Owed, envelope};
+
+/// Forwards the local sockets' replies to one packet. Dropping the last handle sends the final response.
+#[derive(Debug)]
+pub(super) struct Replying {
+    pub(super) namespace: Arc<Namespace>,
+    /// The requesting node, or `None` for this node.
+    pub(super) asker: Option<NodeId>,
+    pub(super) number: u64,
+    /// The responder for the final response.
+    pub(super) end: Option<Owed>,
+}
+
+impl Replying {
+    /// Forwards a socket's reply to the requesting node.
+    pub(super) fn reply(&self, socket: &str, payload: &Bytes) {
+        let (namespace, socket) = (&self.namespace, envelope::seal(&socket));
+        let Some(asker) = self.asker.clone() else {
+            return namespace.rounds.take(self.number, [&socket[..], payload].concat().into());
+        };
+        let reply = [&envelope::seal(&self.number)[..], &socket, payload];
+        namespace.exchange.tell(&To::Nodes(vec![asker]), &topic_of(&namespace.name), &reply);
+    }
+}
+
+impl Drop for Replying {
+    fn drop(&mut self) {
+        if let Some(end) = self.end.take() {
+            end.give(Bytes::new());
+        }
+    }
+}
+
+/// The request name for a namespace's acknowledgements.
+pub(super) fn topic_of(namespace: &str) -> String {
+    format!("rooms-acks:{namespace}")
+}
+
+/// The replies to a packet, in order of arrival. The stream ends when every selected socket has replied or
+/// disconnected, or at the timeout.
+#[must_use = "replies that nobody waits for are dropped"]
+pub struct Acks {
+    /// Keeps the namespace open, which is required to receive replies.
+    pub(super) _namespace: Arc<Namespace>,
+    pub(super) expected: usize,
+    pub(super) round: Round,
+}
+
+impl Acks {
+    /// Returns the number of selected sockets, as known to this node when it sent the packet.
+    pub fn expected(&self) -> usize {
+        self.expected
+    }
+
+    /// Returns the nodes that have not finished replying. After the stream has ended, these are the nodes that failed
+    /// or timed out.
+    pub fn missing(&self) -> impl Iterator<Item = &NodeId> {
+        self.round.nodes.missing()
+    }
+
+    /// Returns the next reply with its socket's id, or `None` after the last. Cancel safe: no reply is lost.
+    pub async fn recv(&mut self) -> Option<(String, Bytes)> {
+        loop {
+            match envelope::open(&std::future::poll_fn(|context| self.round.poll_next(context)).await?) {
+                Ok(reply) => return Some(reply),
+                Err(error) => tracing::warn!("a socket's reply was ignored: {error}"),
+            }
+        }
+    }
+}
+
+impl fmt::Debug for Acks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Acks").field("expected", &self.expected).finish_non_exhaustive()
+    }
+}

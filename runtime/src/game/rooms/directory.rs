@@ -1,0 +1,279 @@
+//! Socket directory: reads and writes the entries that describe the sockets of all nodes. See `keys` for the layout.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+use headcount_cluster::NodeId;
+use headcount_presence::{ClusterPresence, Error, Presence as _};
+
+use super::SocketInfo;
+use super::command::Choice;
+use super::keys::{Change, Keys};
+use super::session::{AtOnce as _, Session, Written};
+#[cfg(feature = "redis")]
+use crate::RedisPresence;
+use crate::rpc::transport::To;
+
+/// How many sockets are queried concurrently, and how many keys or members go into one command.
+const AT_A_TIME: usize = 256;
+
+/// Where the entries are stored.
+#[derive(Debug)]
+pub(crate) enum Store {
+    /// In the replica of each node.
+    Cluster(ClusterPresence),
+    /// In Redis, under the given key prefix.
+    #[cfg(feature = "redis")]
+    Redis(RedisPresence, String),
+}
+
+/// One node's access to a namespace's entries.
+#[derive(Debug)]
+pub(super) struct Directory {
+    pub(super) me: NodeId,
+    pub(super) store: Store,
+    pub(super) keys: Arc<Keys>,
+    /// Records the rooms in which this node has sockets. `None` with Redis, where packets go to all nodes.
+    places: Option<ClusterPresence>,
+}
+
+/// Runs a query on the directory's store, whichever type it has.
+macro_rules! ask {
+    ($directory:expr, $presence:ident => $question:expr) => {
+        match &$directory.store {
+            Store::Cluster($presence) => $question.await,
+            #[cfg(feature = "redis")]
+            Store::Redis($presence, _) => $question.await,
+        }
+    };
+}
+
+impl Directory {
+    pub(super) fn new(store: Store, me: NodeId, namespace: &str) -> Self {
+        let (keys, places) = match &store {
+            Store::Cluster(presence) => (Keys::in_cluster(namespace), Some(presence.owned())),
+            #[cfg(feature = "redis")]
+            Store::Redis(_, key) => (Keys::over_redis(key, namespace), None),
+        };
+        Self { me, store, keys: Arc::new(keys), places }
+    }
+
+    /// Waits until all reachable nodes have this node's entries, and therefore route packets here. Not needed with
+    /// Redis, where packets go to all nodes.
+    pub(super) async fn spread(&self) {
+        if let Some(presence) = &self.places {
+            presence.shared().spread().await;
+        }
+    }
+
+    // ---- writes
+
+    /// Creates the session that owns a socket's entries.
+    #[cfg_attr(not(feature = "redis"), allow(unused_variables))]
+    pub(super) fn session(&self, id: &Arc<str>) -> Session {
+        match &self.store {
+            Store::Cluster(presence) => Session::Cluster(presence.session()),
+            #[cfg(feature = "redis")]
+            Store::Redis(presence, _) => Session::on_redis(presence.session(), Arc::clone(&self.keys), Arc::clone(id)),
+        }
+    }
+
+    /// Writes a socket's node and data.
+    pub(super) fn enter(&self, session: &Session, id: &str, data: &[u8]) -> Result<Written, Error> {
+        let value = [self.me.as_str().as_bytes(), b"\0", data].concat();
+        session.write(&self.keys, id, Change::Row(value))
+    }
+
+    /// Rejects room names that are too long for a key, before any part of the join becomes visible. Not needed with
+    /// Redis, where nothing is visible until all checks have passed.
+    #[cfg_attr(not(feature = "redis"), allow(irrefutable_let_patterns))]
+    pub(super) fn check_rooms(&self, rooms: &[String]) -> Result<(), Error> {
+        let Store::Cluster(presence) = &self.store else { return Ok(()) };
+        let check = |room: &String| {
+            presence.shared().read(|state, _| state.limits().check_key(self.keys.room(room).as_bytes()))
+        };
+        rooms.iter().try_for_each(check)
+    }
+
+    /// Records that this node has sockets in these rooms.
+    pub(super) fn open_here(&self, rooms: &[Arc<str>]) -> Result<(), Error> {
+        self.in_turns(rooms, |owned, places| owned.sadd(&self.keys.places, places).at_once().map(drop))
+    }
+
+    /// Records that this node no longer has sockets in these rooms.
+    pub(super) fn close_here(&self, rooms: &[Arc<str>]) -> Result<(), Error> {
+        self.in_turns(rooms, |owned, places| owned.srem(&self.keys.places, places).at_once().map(drop))
+    }
+
+    /// Writes the node's room entries in batches, because a command's number of arguments is limited.
+    fn in_turns(
+        &self,
+        rooms: &[Arc<str>],
+        write: impl Fn(&ClusterPresence, Vec<String>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let Some(owned) = &self.places else { return Ok(()) };
+        rooms
+            .chunks(AT_A_TIME)
+            .try_for_each(|rooms| write(owned, rooms.iter().map(|room| place(&self.me, room)).collect()))
+    }
+
+    // ---- queries
+
+    /// Returns the recipients of a command. In a cluster, these are the `servers` that have a selected socket. With
+    /// Redis they are all nodes, because the lookup would take as long as the broadcast.
+    pub(super) fn recipients(&self, choice: &Choice, servers: Vec<NodeId>) -> Result<To, Error> {
+        match &self.store {
+            Store::Cluster(presence) => self.nodes_with(presence, choice, servers).map(To::Nodes),
+            #[cfg(feature = "redis")]
+            Store::Redis(presence, _) => presence.check_open().map(|()| To::All),
+        }
+    }
+
+    fn nodes_with(
+        &self,
+        presence: &ClusterPresence,
+        choice: &Choice,
+        nodes: Vec<NodeId>,
+    ) -> Result<Vec<NodeId>, Error> {
+        let mut named = BTreeSet::new();
+        for room in choice.to.iter().flatten() {
+            named.extend(self.node_of(room).at_once()?);
+        }
+        let anywhere = [String::new()];
+        let rooms = choice.to.as_deref().unwrap_or(&anywhere);
+        let mut chosen = Vec::new();
+        for node in nodes {
+            let mut has_one = named.contains(node.as_str());
+            for room in rooms {
+                has_one = has_one || presence.sismember(&self.keys.places, place(&node, room)).at_once()?;
+            }
+            if has_one {
+                chosen.push(node);
+            }
+        }
+        Ok(chosen)
+    }
+
+    /// The node that a socket is connected to.
+    pub(super) async fn node_of(&self, id: &str) -> Result<Option<String>, Error> {
+        let row = ask!(self, presence => presence.hget(&self.keys.sockets, id))?;
+        Ok(row.map(|value| split(&value).0))
+    }
+
+    /// The ids of the selected sockets.
+    pub(super) async fn ids(&self, choice: &Choice) -> Result<BTreeSet<String>, Error> {
+        let mut ids = BTreeSet::new();
+        match &choice.to {
+            None => ids = self.all_ids().await?,
+            Some(rooms) => {
+                for room in rooms {
+                    ids.extend(self.members(room).await?);
+                }
+            }
+        }
+        for room in &choice.except {
+            for id in self.members(room).await? {
+                ids.remove(&id);
+            }
+        }
+        Ok(ids)
+    }
+
+    async fn all_ids(&self) -> Result<BTreeSet<String>, Error> {
+        let rows = ask!(self, presence => presence.hgetall(&self.keys.sockets))?;
+        Ok(rows.iter().map(|(id, _)| text(id)).collect())
+    }
+
+    /// The sockets in a room, including the socket whose id is the room's name.
+    async fn members(&self, room: &str) -> Result<Vec<String>, Error> {
+        let is_socket = self.node_of(room).await?.is_some();
+        let mut members = Vec::new();
+        if !(is_socket && self.keys.are_shared()) {
+            members = self.set(self.keys.room(room)).await?;
+        }
+        if is_socket {
+            members.push(room.to_owned());
+        }
+        Ok(members)
+    }
+
+    async fn set(&self, key: String) -> Result<Vec<String>, Error> {
+        let members = ask!(self, presence => presence.smembers(&key))?;
+        Ok(members.iter().map(|member| text(member)).collect())
+    }
+
+    /// How many sockets are in a room.
+    pub(super) async fn size(&self, room: &str) -> Result<usize, Error> {
+        let key = self.keys.room(room);
+        let is_socket = self.node_of(room).await?.is_some();
+        if is_socket && self.keys.are_shared() {
+            return Ok(1);
+        }
+        let joined = ask!(self, presence => presence.scard(&key))?;
+        // A socket is in its own room without an entry, but may also have joined it explicitly.
+        let is_apart = is_socket && !ask!(self, presence => presence.sismember(&key, room))?;
+        Ok(joined + usize::from(is_apart))
+    }
+
+    /// The rooms that a socket has joined, in byte order.
+    pub(super) async fn rooms_of(&self, id: &str) -> Result<Vec<String>, Error> {
+        if self.keys.are_shared() && self.node_of(id).await?.is_none() {
+            return Ok(Vec::new());
+        }
+        let mut rooms = self.set(self.keys.rooms_of(id)).await?;
+        rooms.sort();
+        Ok(rooms)
+    }
+
+    pub(super) async fn all_rooms(&self) -> Result<Vec<String>, Error> {
+        let mut all = BTreeSet::new();
+        match &self.store {
+            Store::Cluster(presence) => {
+                let places = presence.smembers(&self.keys.places).await?;
+                all.extend(places.iter().map(|place| text(&split(place).1)).filter(|room| !room.is_empty()));
+            }
+            #[cfg(feature = "redis")]
+            Store::Redis(presence, _) => {
+                let sets: Vec<String> = self.all_ids().await?.iter().map(|id| self.keys.rooms_of(id)).collect();
+                for sets in sets.chunks(AT_A_TIME) {
+                    all.extend(presence.union(sets).await?.iter().map(|room| text(room)));
+                }
+            }
+        }
+        Ok(all.into_iter().collect())
+    }
+
+    /// The details of these sockets.
+    pub(super) async fn infos(&self, ids: &[String]) -> Result<Vec<SocketInfo>, Error> {
+        let mut infos = Vec::new();
+        for ids in ids.chunks(AT_A_TIME) {
+            infos.extend(try_join_all(ids.iter().map(|id| self.info(id))).await?.into_iter().flatten());
+        }
+        Ok(infos)
+    }
+
+    async fn info(&self, id: &str) -> Result<Option<SocketInfo>, Error> {
+        let Some(value) = ask!(self, presence => presence.hget(&self.keys.sockets, id))? else { return Ok(None) };
+        let (node, data) = split(&value);
+        Ok(Some(SocketInfo { rooms: self.rooms_of(id).await?, id: id.to_owned(), node, data }))
+    }
+}
+
+/// The entry which records that `node` has a socket in `room`.
+fn place(node: &NodeId, room: &str) -> String {
+    // Use the name as peers know it.
+    format!("{}\0{room}", node.as_str())
+}
+
+/// Splits a value at its first zero byte into a node name and the rest.
+fn split(value: &Bytes) -> (String, Bytes) {
+    let end = value.iter().position(|byte| *byte == 0).unwrap_or(value.len());
+    (text(&value[..end]), value.slice((end + 1).min(value.len())..))
+}
+
+/// Decodes a stored name. This module writes only valid UTF-8.
+pub(super) fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}

@@ -1,0 +1,223 @@
+//! Emitter: sends packets and commands to sockets from a process that is not a node.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use headcount_cluster::Key;
+use serde::de::DeserializeOwned;
+
+use super::command::Order;
+use super::relay::{Relay, SocketRow};
+use super::{Names, Selection, SocketInfo};
+use crate::rpc::client::{Caller, ClientError, Then};
+use crate::rpc::envelope;
+
+/// The default timeout of a call. See [`Emitter::within`].
+const WITHIN: Duration = Duration::from_secs(5);
+
+/// Sends packets to sockets from a process that is not a node, such as a web backend, a job or a script. It has one
+/// connection to one node and holds no replica.
+///
+/// ```
+/// use headcount::{Emitter, Node, SocketEvent};
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let node = Node::builder("game-1").listen("127.0.0.1:0").start().await?;
+/// # node.ready().await?;
+/// # let mut alice = node.rooms("/").await?.connect("alice", "").await?;
+/// # alice.join("game-1").await?;
+/// # let address = node.me().addr.to_string();
+/// // Addresses of some nodes, such as "127.0.0.1:7946". The first that answers is used, and another one when it dies.
+/// let emitter = Emitter::connect([address]).await?;
+/// emitter.to("game-1").except("afk").broadcast("hello").await?;
+/// # let Some(SocketEvent::Packet(packet)) = alice.recv().await else { panic!("the node runs") };
+/// # assert_eq!(packet.payload, "hello");
+/// # Ok(())
+/// # }
+/// ```
+///
+/// A call returns when every node with a selected socket has executed it. Calls from one emitter are executed in order.
+/// If a call's future is dropped, the call may or may not be executed. Clones share the connection, which closes when
+/// the last clone is dropped.
+///
+/// If the node fails, calls wait until the emitter has connected to another node or they time out. A call that the
+/// failed node may have received returns an error, because its outcome is unknown. Use
+/// [`ClientError::may_have_been_carried_out`] to distinguish it from a call that is safe to retry.
+#[derive(Clone)]
+pub struct Emitter {
+    caller: Arc<Caller>,
+    namespace: Arc<str>,
+    within: Duration,
+}
+
+impl Emitter {
+    /// Event names that Socket.IO reserves. Its clients treat such an event as a malformed packet and disconnect.
+    #[doc(hidden)] // for the CLI and the npm package
+    pub const RESERVED_EVENTS: [&str; 6] =
+        ["connect", "connect_error", "disconnect", "disconnecting", "newListener", "removeListener"];
+
+    /// Connects to the first of these nodes that responds. Addresses are `host:port`. The cluster name is `headcount`
+    /// and the namespace is `"/"`.
+    ///
+    /// # Errors
+    /// [`ClientError::NoNode`], which lists the failure at each address.
+    ///
+    /// # Panics
+    /// If called outside a tokio runtime.
+    pub async fn connect(nodes: impl Names) -> Result<Self, ClientError> {
+        Self::connect_to("headcount", nodes).await
+    }
+
+    /// Like [`connect`](Self::connect), for the cluster with the given name.
+    ///
+    /// # Errors
+    /// [`ClientError::NoNode`], which lists the failure at each address.
+    ///
+    /// # Panics
+    /// If called outside a tokio runtime.
+    pub async fn connect_to(cluster: &str, nodes: impl Names) -> Result<Self, ClientError> {
+        Self::connect_by(cluster, None, nodes).await
+    }
+
+    /// Like [`connect_to`](Self::connect_to), for a cluster that requires a cluster key.
+    ///
+    /// # Errors
+    /// [`ClientError::NoNode`], which lists the failure at each address.
+    ///
+    /// # Panics
+    /// If called outside a tokio runtime.
+    pub async fn connect_with_key(cluster: &str, key: Key, nodes: impl Names) -> Result<Self, ClientError> {
+        Self::connect_by(cluster, Some(key), nodes).await
+    }
+
+    async fn connect_by(cluster: &str, key: Option<Key>, nodes: impl Names) -> Result<Self, ClientError> {
+        let caller = Caller::connect(cluster, key, nodes.names(), Then::GoOn).await?;
+        Ok(Self { caller: Arc::new(caller), namespace: "/".into(), within: WITHIN })
+    }
+
+    /// Returns an emitter for another namespace that shares this connection.
+    #[must_use]
+    pub fn namespace(&self, name: impl AsRef<str>) -> Self {
+        Self { namespace: name.as_ref().into(), ..self.clone() }
+    }
+
+    /// Returns an emitter with a different timeout for each call. The default is 5 seconds.
+    #[must_use]
+    pub fn within(&self, deadline: Duration) -> Self {
+        Self { within: deadline, ..self.clone() }
+    }
+
+    /// Selects all sockets in the namespace.
+    pub fn all(&self) -> Selection<Self> {
+        Selection::new(self.clone())
+    }
+
+    /// Selects the sockets in any of these rooms, each once.
+    pub fn to(&self, rooms: impl Names) -> Selection<Self> {
+        self.all().to(rooms)
+    }
+
+    /// Selects all sockets except those in these rooms.
+    pub fn except(&self, rooms: impl Names) -> Selection<Self> {
+        self.all().except(rooms)
+    }
+
+    /// Returns the name of the connected node, or `None` while reconnecting.
+    pub fn node(&self) -> Option<String> {
+        self.caller.standing().node
+    }
+
+    /// Returns the addresses that failed during the last connection attempt, each with an error message.
+    pub fn failed(&self) -> Vec<(String, String)> {
+        self.caller.standing().failed
+    }
+
+    /// Publishes a message to a pub/sub topic. Returns the number of subscribers that it was sent to.
+    #[doc(hidden)] // for the npm package, whose servers communicate over topics
+    pub async fn publish(&self, topic: &str, message: &[u8]) -> Result<u64, ClientError> {
+        let value = [&envelope::seal(&topic)[..], message].concat();
+        understand(&self.caller.call(Relay::PUBLISH, value.into(), self.within).await?)
+    }
+
+    /// Sends a request to one of the nodes that serve `name`. Returns whether such a node exists.
+    #[doc(hidden)] // for the npm package, whose servers store emitted packets for clients that reconnect
+    pub async fn ask(&self, name: &str, value: &[u8]) -> Result<bool, ClientError> {
+        let value = [&envelope::seal(&name)[..], value].concat();
+        match self.caller.call(Relay::ASK, value.into(), self.within).await {
+            // A node older than 0.1.2 does not know this request.
+            Err(ClientError::Refused { .. }) => Ok(false),
+            reply => understand(&reply?),
+        }
+    }
+
+    /// Sends a command and returns the number of selected sockets.
+    async fn send(&self, order: &Order, packet: &[u8]) -> Result<u64, ClientError> {
+        let value = [&envelope::seal(&self.namespace)[..], &envelope::seal(order), packet].concat();
+        understand(&self.caller.call(Relay::ORDER, value.into(), self.within).await?)
+    }
+}
+
+impl fmt::Debug for Emitter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Emitter")
+            .field("node", &self.node())
+            .field("namespace", &self.namespace)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Operations on the sockets selected through an [`Emitter`].
+///
+/// # Errors
+/// Each method returns a [`ClientError`] on failure, which indicates whether the call may have been executed.
+impl Selection<Emitter> {
+    /// Sends a packet to the selected sockets and returns their number.
+    pub async fn broadcast(self, packet: impl Into<Bytes>) -> Result<u64, ClientError> {
+        let order = Order::Packet { choice: self.choice, from: None, volatile: self.volatile };
+        self.by.send(&order, &packet.into()).await
+    }
+
+    /// Adds the selected sockets to rooms.
+    pub async fn join(self, rooms: impl Names) -> Result<(), ClientError> {
+        let order = Order::Join { choice: self.choice, rooms: rooms.names() };
+        self.by.send(&order, b"").await.map(drop)
+    }
+
+    /// Removes the selected sockets from rooms.
+    pub async fn leave(self, rooms: impl Names) -> Result<(), ClientError> {
+        let order = Order::Leave { choice: self.choice, rooms: rooms.names() };
+        self.by.send(&order, b"").await.map(drop)
+    }
+
+    /// Disconnects the selected sockets. Their streams end after the events that are already queued.
+    pub async fn disconnect(self) -> Result<(), ClientError> {
+        self.by.send(&Order::Disconnect { choice: self.choice }, b"").await.map(drop)
+    }
+
+    /// Returns the number of selected sockets.
+    #[doc(hidden)] // for the npm package
+    pub async fn count(self) -> Result<u64, ClientError> {
+        let Emitter { caller, namespace, within } = self.by;
+        let value = [envelope::seal(&namespace), envelope::seal(&self.choice)].concat();
+        understand(&caller.call(Relay::COUNT, value.into(), within).await?)
+    }
+
+    /// Returns the details of the selected sockets, sorted by id, from the connected node's replica.
+    pub async fn fetch_sockets(self) -> Result<Vec<SocketInfo>, ClientError> {
+        let Emitter { caller, namespace, within } = self.by;
+        let value = [envelope::seal(&namespace), envelope::seal(&self.choice)].concat();
+        let reply = caller.call(Relay::SOCKETS, value.into(), within).await?;
+        let sockets: Vec<SocketRow> = understand(&reply)?;
+        Ok(sockets.into_iter().map(|(id, node, data, rooms)| SocketInfo { id, node, data, rooms }).collect())
+    }
+}
+
+fn understand<T: DeserializeOwned>(reply: &Bytes) -> Result<T, ClientError> {
+    match envelope::open(reply) {
+        Ok((value, _)) => Ok(value),
+        Err(error) => Err(ClientError::NotUnderstood { reason: error.to_string() }),
+    }
+}

@@ -1,0 +1,194 @@
+//! Socket selections and the operations on them.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use headcount_cluster::NodeId;
+use headcount_presence::Error;
+
+use super::command::{Choice, Order};
+use super::{Acks, Names, Rooms, RoomsError, SocketInfo};
+use crate::rpc::transport::To;
+
+/// A set of sockets on any nodes, selected through [`Rooms`], a [`Socket`](super::Socket) or an
+/// [`Emitter`](super::Emitter). A socket that is in several selected rooms is included once.
+///
+/// A selection is resolved from the replica of this node, or of the emitter's node. It may not yet include a socket
+/// that has just joined on another node.
+#[derive(Clone)]
+#[must_use = "nothing happens before something is sent or asked"]
+pub struct Selection<By = Rooms> {
+    /// The handle through which the sockets are reached.
+    pub(super) by: By,
+    pub(super) choice: Choice,
+    from: Option<String>,
+    local: bool,
+    pub(super) volatile: bool,
+}
+
+impl<By> Selection<By> {
+    pub(super) fn new(by: By) -> Self {
+        Self { by, choice: Choice::default(), from: None, local: false, volatile: false }
+    }
+
+    /// Selects the sockets in any of these rooms, in addition to rooms given earlier. Use a socket's id to select that
+    /// socket.
+    pub fn to(mut self, rooms: impl Names) -> Self {
+        self.choice.to.get_or_insert_default().extend(rooms.names());
+        self
+    }
+
+    /// Excludes the sockets in any of these rooms.
+    pub fn except(mut self, rooms: impl Names) -> Self {
+        self.choice.except.extend(rooms.names());
+        self
+    }
+
+    /// Marks the packet as useless when late, such as a position update. A socket that already has queued packets skips
+    /// it, without a gap event.
+    pub fn volatile(mut self) -> Self {
+        self.volatile = true;
+        self
+    }
+}
+
+// Every method that involves other nodes is async, so that it can wait in a later version without an API change.
+#[allow(clippy::unused_async)]
+impl Selection {
+    /// Sets the sender and excludes it.
+    pub(super) fn sent_by(mut self, socket: &str) -> Self {
+        self.from = Some(socket.to_owned());
+        self.except(socket)
+    }
+
+    /// Restricts the selection to this node's sockets.
+    pub fn local(mut self) -> Self {
+        self.local = true;
+        self
+    }
+
+    /// Sends a packet to the selected sockets. It is delivered to local sockets immediately and sent once to each other
+    /// node that has any. Packets from one sender arrive in order.
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`] or [`Error::Closed`]. No socket receives the packet.
+    pub async fn broadcast(self, packet: impl Into<Bytes>) -> Result<(), Error> {
+        let packet = packet.into();
+        self.by.namespace.check_packet(&packet)?;
+        let to = self.recipients()?;
+        let Self { by: Rooms { namespace }, choice, from, volatile, .. } = self;
+        let order = Order::Packet { choice, from, volatile };
+        // Local sockets do not wait for the network.
+        namespace.carry_out(order.clone(), &packet);
+        namespace.tell(&to, &order, &packet);
+        Ok(())
+    }
+
+    /// Returns the other nodes that have a socket in a selected room.
+    ///
+    /// # Errors
+    /// [`Error::Closed`].
+    #[doc(hidden)] // for the npm package, whose servers exchange more than the packet
+    pub fn nodes(&self) -> Result<Vec<NodeId>, Error> {
+        match self.recipients()? {
+            To::Nodes(nodes) => Ok(nodes),
+            To::All => Ok(self.by.namespace.exchange.others(&self.by.namespace.topic)),
+        }
+    }
+
+    /// Sends a packet to the selected sockets on the given remote nodes only.
+    ///
+    /// # Errors
+    /// [`Error::TooLarge`] or [`Error::Closed`]. No socket receives the packet.
+    #[doc(hidden)] // as above
+    pub fn broadcast_at(self, nodes: Vec<NodeId>, packet: impl Into<Bytes>) -> Result<(), Error> {
+        let packet = packet.into();
+        self.by.namespace.check_packet(&packet)?;
+        let order = Order::Packet { choice: self.choice, from: self.from, volatile: self.volatile };
+        self.by.namespace.tell(&To::Nodes(nodes), &order, &packet);
+        Ok(())
+    }
+
+    /// Sends a packet to the selected sockets and collects the replies that they send with
+    /// [`Packet::reply`](super::Packet::reply), for at most `within`.
+    ///
+    /// # Errors
+    /// [`RoomsError::Presence`] if the packet is too large, or [`RoomsError::Request`]. No socket receives the packet.
+    pub async fn ask(self, packet: impl Into<Bytes>, within: Duration) -> Result<Acks, RoomsError> {
+        let packet = packet.into();
+        self.by.namespace.check_packet(&packet)?;
+        let to = self.recipients()?;
+        self.by.namespace.ask(self.choice, self.from, to, &packet, within).await
+    }
+
+    /// Adds the selected sockets to rooms. Returns once the change has replicated, so that a packet sent to these rooms
+    /// from any live node reaches them. This takes a round trip from their node to the slowest other node, and at most
+    /// `subscribe_wait`.
+    ///
+    /// # Errors
+    /// [`RoomsError::BadName`]; [`RoomsError::NotAll`], [`RoomsError::Request`], [`RoomsError::Presence`].
+    pub async fn join(self, rooms: impl Names) -> Result<(), RoomsError> {
+        let rooms = rooms.names();
+        super::namespace::check_names("room", &rooms)?;
+        self.change(|choice| Order::Join { choice, rooms }).await
+    }
+
+    /// Removes the selected sockets from rooms. Returns when every affected node has done so.
+    ///
+    /// # Errors
+    /// [`RoomsError::NotAll`], [`RoomsError::Request`], [`RoomsError::Presence`].
+    pub async fn leave(self, rooms: impl Names) -> Result<(), RoomsError> {
+        self.change(|choice| Order::Leave { choice, rooms: rooms.names() }).await
+    }
+
+    /// Disconnects the selected sockets. Their streams end after the events that are already queued. Returns when every
+    /// affected node has done so.
+    ///
+    /// # Errors
+    /// [`RoomsError::NotAll`], [`RoomsError::Request`], [`RoomsError::Presence`].
+    pub async fn disconnect(self) -> Result<(), RoomsError> {
+        self.change(|choice| Order::Disconnect { choice }).await
+    }
+
+    async fn change(self, order: impl FnOnce(Choice) -> Order) -> Result<(), RoomsError> {
+        let to = self.recipients()?;
+        self.by.namespace.change(to, order(self.choice)).await
+    }
+
+    /// Returns the ids of the selected sockets, in byte order, from the local replica.
+    ///
+    /// # Errors
+    /// [`Error::Closed`].
+    pub async fn ids(self) -> Result<Vec<String>, Error> {
+        if self.local {
+            return Ok(self.by.namespace.ids_here(&self.choice));
+        }
+        Ok(self.by.namespace.directory.ids(&self.choice).await?.into_iter().collect())
+    }
+
+    /// Returns the details of the selected sockets, sorted by id, from the local replica.
+    ///
+    /// # Errors
+    /// [`Error::Closed`].
+    pub async fn fetch_sockets(self) -> Result<Vec<SocketInfo>, Error> {
+        let namespace = Arc::clone(&self.by.namespace);
+        namespace.directory.infos(&self.ids().await?).await
+    }
+
+    /// The other nodes that must receive the command.
+    fn recipients(&self) -> Result<To, Error> {
+        if self.local {
+            return Ok(To::Nodes(Vec::new()));
+        }
+        let servers = self.by.namespace.exchange.others(&self.by.namespace.topic);
+        self.by.namespace.directory.recipients(&self.choice, servers)
+    }
+}
+
+impl<By> fmt::Debug for Selection<By> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Selection").field("choice", &self.choice).field("local", &self.local).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,63 @@
+//! Wire format of the commands between Socket.IO servers.
+//!
+//! Unlike the commands of [`rooms`](crate::game::rooms), these carry `socketioxide` packets and options.
+
+use headcount_cluster::codec::{self, CodecError};
+use headcount_presence::Limits;
+use serde::{Deserialize, Serialize};
+use socketioxide_core::adapter::{BroadcastOptions, Room};
+use socketioxide_core::packet::Packet;
+
+use crate::rpc::RequestError;
+
+/// Variants are encoded by position: append, never reorder.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Order {
+    Broadcast(BroadcastOptions, Packet),
+    /// A broadcast with acknowledgements. They are forwarded to the sender's round, and the response marks their end.
+    Ask {
+        options: BroadcastOptions,
+        packet: Packet,
+        round: u64,
+        within_ms: Option<u64>,
+    },
+    Join(BroadcastOptions, Vec<Room>),
+    Leave(BroadcastOptions, Vec<Room>),
+    Disconnect(BroadcastOptions),
+    Rooms(BroadcastOptions),
+    Sockets(BroadcastOptions),
+}
+
+/// Encodes a value for another server and enforces `max_message_bytes`.
+pub(super) fn encode(value: &impl Serialize, limits: &Limits) -> Result<Vec<u8>, RequestError> {
+    let unencodable = |error: CodecError| RequestError::Unencodable { reason: error.to_string() };
+    let value = codec::encode_foreign(value).map_err(unencodable)?;
+    let (bytes, limit) = (value.len(), limits.max_message_bytes);
+    if bytes > limit { Err(RequestError::TooLarge { bytes, limit }) } else { Ok(value) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_numbers_on_the_wire_stay() {
+        let all = BroadcastOptions::default;
+        let packet = || Packet::disconnect("/");
+        let orders = [
+            (Order::Broadcast(all(), packet()), 0),
+            (Order::Ask { options: all(), packet: packet(), round: 1, within_ms: None }, 1),
+            (Order::Join(all(), vec!["red".into()]), 2),
+            (Order::Leave(all(), vec!["red".into()]), 3),
+            (Order::Disconnect(all()), 4),
+            (Order::Rooms(all()), 5),
+            (Order::Sockets(all()), 6),
+        ];
+        for (order, number) in orders {
+            let encoded = codec::encode_foreign(&order).expect("an order can be encoded");
+            assert_eq!(encoded[1..5], u32::to_le_bytes(number), "{order:?}");
+            let decoded: Order = codec::decode_foreign(&encoded).expect("and decoded");
+            assert_eq!(format!("{decoded:?}"), format!("{order:?}"));
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! The data directory on a real file system. Its calls block, so they run off the node's thread.
+//!
+//! Each step opens its file by name, so the node detects a removed or replaced file and writes a new one.
+
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::io::{self, ErrorKind, Write as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Once};
+use std::time::{Duration, SystemTime};
+
+use futures::FutureExt as _;
+use futures::future::LocalBoxFuture;
+use headcount_cluster::NodeId;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+use tracing::warn;
+
+use super::error::DiskError;
+use super::storage::{Folder, Step, Which};
+
+const CURRENT: &str = "data";
+const NEXT: &str = "data.next";
+const LOCK: &str = "lock";
+
+/// How long to wait for a process that has just exited to release the directory lock.
+const LOCK_WAIT: Duration = Duration::from_secs(2);
+
+#[derive(Clone)]
+pub(crate) struct SystemFolder {
+    path: PathBuf,
+    /// Held until the last step has finished.
+    lock: Arc<Mutex<File>>,
+}
+
+impl SystemFolder {
+    /// Creates and locks a node's directory.
+    pub(crate) async fn claim(data_dir: &Path, node: &NodeId) -> Result<Self, DiskError> {
+        let path = folder_of(data_dir, node.whole());
+        // The process may change its working directory later.
+        let path = std::path::absolute(&path).unwrap_or(path);
+        let unusable = |error| DiskError::unusable(&path, &error);
+        let lock = open_lock(&path).map_err(unusable)?;
+        let deadline = Instant::now() + LOCK_WAIT;
+        while let Err(error) = lock.try_lock() {
+            match error {
+                TryLockError::WouldBlock if Instant::now() < deadline => sleep(LOCK_WAIT / 100).await,
+                TryLockError::WouldBlock => return Err(DiskError::InUse { path }),
+                TryLockError::Error(error) => return Err(unusable(error)),
+            }
+        }
+        if !path.join(CURRENT).exists()
+            && let Some(other) = unused_file(data_dir)
+        {
+            warn!(%node, "this node has no file yet, and no process uses {}. If that is its data, stop this node and start \
+                it with the `name` that it had; its file must be in the folder of that name", other.display());
+        }
+        Ok(Self { path, lock: Arc::new(Mutex::new(lock)) })
+    }
+
+    /// The modification time of the named node's data file.
+    pub(crate) fn written_at(data_dir: &Path, name: &str) -> Option<SystemTime> {
+        fs::metadata(folder_of(data_dir, name).join(CURRENT)).ok()?.modified().ok()
+    }
+
+    /// Recreates and locks the directory if it was removed.
+    fn reclaim(&self) -> io::Result<()> {
+        if !self.path.join(LOCK).exists() {
+            let lock = open_lock(&self.path)?;
+            lock.try_lock()?;
+            *self.lock.lock() = lock;
+        }
+        Ok(())
+    }
+
+    fn file(&self, which: Which) -> PathBuf {
+        self.path.join(match which {
+            Which::Current => CURRENT,
+            Which::Next => NEXT,
+        })
+    }
+
+    fn take(&self, step: Step) -> io::Result<()> {
+        match step {
+            Step::Append(which, length, bytes) => {
+                if length == 0 {
+                    self.reclaim()?;
+                }
+                let mut file = private().create(length == 0).append(true).open(self.file(which))?;
+                if file.metadata()?.len() != length {
+                    return Err(io::Error::other("another program has changed the file"));
+                }
+                file.write_all(&bytes)
+            }
+            Step::Cut(length) => private().write(true).open(self.file(Which::Current))?.set_len(length),
+            Step::Sync(which) => private().write(true).open(self.file(which))?.sync_data(),
+            Step::Replace => fs::rename(self.file(Which::Next), self.file(Which::Current)),
+            Step::SyncNames => sync_names(&self.path),
+            Step::Discard => unless_missing(fs::remove_file(self.file(Which::Next))).map(drop),
+        }
+    }
+}
+
+impl Folder for SystemFolder {
+    fn path(&self) -> PathBuf {
+        self.file(Which::Current)
+    }
+
+    fn read(&self) -> LocalBoxFuture<'_, io::Result<Option<Vec<u8>>>> {
+        let path = self.path();
+        aside(move || unless_missing(fs::read(path))).boxed_local()
+    }
+
+    fn free_bytes(&self) -> LocalBoxFuture<'_, Option<u64>> {
+        let path = self.path.clone();
+        aside(move || fs4::available_space(path)).map(Result::ok).boxed_local()
+    }
+
+    fn carry_out(&self, steps: Vec<Step>) -> LocalBoxFuture<'_, io::Result<()>> {
+        let folder = self.clone();
+        aside(move || steps.into_iter().try_for_each(|step| folder.take(step))).boxed_local()
+    }
+}
+
+#[allow(clippy::disallowed_methods)] // a simulation has a folder of its own
+async fn aside<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+    tokio::task::spawn_blocking(work).await?
+}
+
+/// Replaces colons, which have a special meaning to Windows, `scp` and `tar`.
+fn folder_of(data_dir: &Path, name: &str) -> PathBuf {
+    data_dir.join(name.replace(':', "+"))
+}
+
+fn open_lock(folder: &Path) -> io::Result<File> {
+    make(folder)?;
+    // Windows cannot lock a file that is open only for appending.
+    private().create(true).truncate(false).write(true).open(folder.join(LOCK))
+}
+
+/// Durably creates a directory and its missing parents.
+fn make(folder: &Path) -> io::Result<()> {
+    let missing = folder.ancestors().take_while(|folder| !folder.exists()).count();
+    DirBuilder::new().recursive(true).create(folder)?;
+    folder.ancestors().skip(1).take(missing).try_for_each(sync_names)
+}
+
+fn sync_names(folder: &Path) -> io::Result<()> {
+    static WARNING: Once = Once::new();
+    if !cfg!(unix) {
+        return Ok(());
+    }
+    match File::open(folder)?.sync_all() {
+        Err(error) if is_unsupported(&error) => {
+            WARNING.call_once(|| {
+                warn!("the file system of {} cannot fsync a directory: {error}. Files are still fsynced, but a power loss \
+                    may bring back an older one; prefer a local file system for `data_dir`", folder.display());
+            });
+            Ok(())
+        }
+        result => result,
+    }
+}
+
+/// Whether `fsync` has failed because the file system has none for directories, as some shared folders of virtual
+/// machines and network mounts do. Postgres tolerates EINVAL and EBADF too.
+fn is_unsupported(error: &io::Error) -> bool {
+    const EBADF: i32 = 9;
+    matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) || error.raw_os_error() == Some(EBADF)
+}
+
+/// Open options for a file that only its owner can read.
+#[cfg_attr(not(unix), allow(unused_mut))]
+fn private() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    options
+}
+
+fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Finds a data file that no running node uses. A default node name changes with the host name, which orphans the file.
+fn unused_file(data_dir: &Path) -> Option<PathBuf> {
+    let folders = fs::read_dir(data_dir).ok()?.flatten().map(|entry| entry.path()).chain([data_dir.to_owned()]);
+    let is_used = |folder: &Path| File::open(folder.join(LOCK)).is_ok_and(|lock| lock.try_lock_shared().is_err());
+    folders.filter(|folder| !is_used(folder)).map(|folder| folder.join(CURRENT)).find(|file| file.is_file())
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use rustix::io::Errno;
+
+    use super::*;
+
+    #[test]
+    fn a_directory_that_cannot_be_fsynced_is_no_failure_but_a_broken_disk_is() {
+        let proc = Path::new("/proc");
+        assert_eq!(File::open(proc).unwrap().sync_all().unwrap_err().kind(), ErrorKind::InvalidInput);
+        sync_names(proc).unwrap();
+        let errors = [Errno::INVAL, Errno::BADF, Errno::OPNOTSUPP, Errno::IO, Errno::NOSPC];
+        assert_eq!(errors.map(|errno| is_unsupported(&errno.into())), [true, true, true, false, false]);
+    }
+}

@@ -1,0 +1,23 @@
+//! Persistence: a node's data file in `data_dir`.
+//!
+//! There is one file, which is append-only until a rewritten file replaces it, so a copy made at any time is a valid
+//! backup. The presence layer defines the records. This module decides when they reach the disk and whether a file is
+//! valid.
+//!
+//! - `storage`: the storage interface; `file_system`: its file system implementation
+//! - `format`: version, blocks and checksums; `error`: startup errors
+//! - `load`: loading at startup; `writer`: appending and rewriting; `free_space`: the free space reserve
+
+mod error;
+mod file_system;
+mod format;
+mod free_space;
+mod load;
+mod storage;
+mod writer;
+
+pub use self::error::DiskError;
+pub(crate) use self::file_system::SystemFolder;
+pub(crate) use self::load::read;
+pub use self::storage::{Folder, Step, Which};
+pub(crate) use self::writer::{DataFile, Saver, Writer};

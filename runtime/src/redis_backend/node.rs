@@ -1,0 +1,248 @@
+//! Redis-backed node: the equivalent of a [`Node`](crate::Node) that uses Redis instead of a cluster.
+//!
+//! It combines a presence that holds a lease with the list of other lease holders. Its presence has a different type
+//! from a cluster node's because it supports neither `track` nor `watch`. It has no digest and no links, because Redis
+//! holds the only copy of the data. As with a cluster node, dropping the last handle is equivalent to a crash, and
+//! [`RedisNode::leave`] leaves gracefully.
+
+use std::fmt;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use headcount_presence::{Error, Limits};
+use tokio::time::MissedTickBehavior;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::backend::Backend;
+use super::members::{self, RedisMember, RedisMembers, Roll};
+use super::options::RedisBuilder;
+use super::presence::{RedisPresence, default_limits};
+use super::transport::Post;
+
+use crate::config::Config;
+use crate::game::rooms::{Namespaces, Rooms, RoomsError, Store};
+use crate::node::{NodeBuilder, NodeError};
+use crate::rpc::{Exchange, Requests};
+use crate::{MemberState, NodeId};
+
+impl NodeBuilder {
+    /// Uses Redis instead of a cluster. Accepts a URL such as `redis://127.0.0.1:6379/0`, or a [`RedisBuilder`]. Of
+    /// this builder's settings, only the name and the limits listed at [`RedisBuilder::limits`] apply.
+    ///
+    /// ```no_run
+    /// use headcount::{Node, Presence};
+    ///
+    /// # async fn start() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::builder("game-1").redis("redis://127.0.0.1:6379/0").start().await?;
+    /// node.presence().owned().sadd("lobby", "alice").await?; // goes when game-1 has been silent for its lease
+    /// node.leave().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn redis(self, redis: impl Into<RedisBuilder>) -> RedisNodeBuilder {
+        RedisNodeBuilder { config: self.config, options: redis.into() }
+    }
+}
+
+/// A builder for a [`RedisNode`].
+#[derive(Debug, Clone)]
+#[must_use]
+pub struct RedisNodeBuilder {
+    config: Config,
+    options: RedisBuilder,
+}
+
+impl RedisNodeBuilder {
+    /// Connects and acquires the node's lease. Must be called within a tokio runtime, which then runs the connections.
+    ///
+    /// # Errors
+    /// [`NodeError::Config`], and [`NodeError::Backend`] with the errors of [`RedisBuilder::connect`].
+    pub async fn start(self) -> Result<RedisNode, NodeError> {
+        let mut limits = self.config.presence_limits();
+        if limits.max_blocked_pops == Limits::default().max_blocked_pops {
+            limits.max_blocked_pops = default_limits().max_blocked_pops;
+        }
+        let mut options = self.options;
+        options.limits.get_or_insert(limits);
+        let me = self.config.name_over_redis(super::random())?;
+        let options = options.name(me.whole());
+        let (beat, key) = (options.lease / 3, options.key.clone());
+        // Boxed to keep this method's future small.
+        let presence = Box::pin(options.connect()).await?;
+        let roll = Roll::new();
+        let backend = presence.backend();
+        roll.note(members::ask(backend).await.map_err(|fault| backend.error(fault))?);
+        let asking =
+            AbortOnDropHandle::new(tokio::spawn(keep_asking(Arc::downgrade(backend), Arc::clone(&roll), beat)));
+        let (post, exchange) = Post::start(me.clone(), backend).await;
+        let following = AbortOnDropHandle::new(tokio::spawn(Post::follow(Arc::downgrade(&post), roll.members())));
+        let namespaces = Namespaces::default();
+        let inner = Inner { me, key, presence, roll, post, exchange, namespaces, _tasks: [asking, following] };
+        Ok(RedisNode { inner: Arc::new(inner) })
+    }
+}
+
+async fn keep_asking(backend: Weak<Backend>, roll: Arc<Roll>, beat: Duration) {
+    let mut beats = tokio::time::interval(beat);
+    beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        beats.tick().await;
+        let Some(backend) = backend.upgrade() else { return };
+        match members::ask(&backend).await {
+            Ok(members) => roll.note(members),
+            Err(fault) => tracing::debug!(?fault, "the members cannot be read from the Redis now"),
+        }
+    }
+}
+
+/// A node backed by Redis. Clones are handles to the same node, which stops when the last one is dropped.
+#[derive(Clone)]
+pub struct RedisNode {
+    inner: Arc<Inner>,
+}
+
+/// The state shared by the node's handles.
+struct Inner {
+    me: NodeId,
+    /// The key prefix for rooms.
+    key: String,
+    presence: RedisPresence,
+    roll: Arc<Roll>,
+    post: Arc<Post>,
+    exchange: Arc<Exchange>,
+    namespaces: Namespaces,
+    _tasks: [AbortOnDropHandle<()>; 2],
+}
+
+impl Inner {
+    fn stop(&self) {
+        self.presence.backend().stop();
+        self.exchange.close();
+    }
+}
+
+impl Drop for Inner {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+impl fmt::Debug for RedisNode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RedisNode").field("presence", &self.inner.presence).finish_non_exhaustive()
+    }
+}
+
+impl RedisNode {
+    /// Returns a handle to the data and pub/sub. Clones are cheap.
+    pub fn presence(&self) -> RedisPresence {
+        self.inner.presence.clone()
+    }
+
+    /// Returns a handle for sending and serving requests. Clones are cheap and can be used from any thread.
+    pub fn requests(&self) -> Requests {
+        Requests::new(&self.inner.exchange)
+    }
+
+    /// Opens the rooms of a namespace, such as `"/"`. Must be called within a tokio runtime, which then delivers other
+    /// nodes' packets to the local sockets. Rooms are stored in the layout of socket.io-redis, under
+    /// [`RedisBuilder::key`].
+    ///
+    /// # Errors
+    /// [`RoomsError::BadName`], [`RoomsError::Serve`].
+    pub async fn rooms(&self, namespace: impl AsRef<str>) -> Result<Rooms, RoomsError> {
+        let Inner { me, key, exchange, namespaces, .. } = &*self.inner;
+        namespaces.open(namespace.as_ref(), me.clone(), Store::Redis(self.presence(), key.clone()), exchange).await
+    }
+
+    /// This node's name.
+    pub fn name(&self) -> &str {
+        self.inner.presence.name()
+    }
+
+    /// Returns the Redis address, without user and password.
+    pub fn redis(&self) -> &str {
+        &self.inner.presence.backend().place
+    }
+
+    /// Returns the current members and a stream of later changes.
+    pub fn members(&self) -> RedisMembers {
+        self.inner.roll.members()
+    }
+
+    /// Queries Redis for the nodes that currently have a lease.
+    ///
+    /// # Errors
+    /// [`Error::Backend`] if Redis does not respond.
+    pub async fn ask_members(&self) -> Result<Vec<(RedisMember, MemberState)>, Error> {
+        let backend = self.inner.presence.backend();
+        backend.check_open()?;
+        members::ask(backend).await.map_err(|fault| backend.error(fault))
+    }
+
+    /// Waits until this node holds its lease. A node holds it after starting, but can lose it if Redis loses its data
+    /// or the process pauses for longer than the lease duration.
+    ///
+    /// # Errors
+    /// [`Error::Closed`] if the node has left.
+    pub async fn ready(&self) -> Result<(), Error> {
+        let backend = self.inner.presence.backend();
+        backend.check_open()?;
+        let mut holding = backend.holding.subscribe();
+        // The sender is owned by the backend, which outlives this call.
+        holding.wait_for(super::lease::Holding::is_held).await.map_err(|_| Error::Closed)?;
+        Ok(())
+    }
+
+    /// Leaves gracefully. Further commands are rejected, subscriptions end, and the node's ephemeral entries are
+    /// removed before this returns.
+    ///
+    /// # Errors
+    /// [`Error::Backend`] if this did not finish within five command timeouts. The message says what remains and when
+    /// it will be removed.
+    pub async fn leave(self) -> Result<(), Error> {
+        self.inner.post.say_goodbye().await;
+        self.inner.exchange.close();
+        self.presence().leave().await
+    }
+
+    /// Stops immediately without notifying anyone, like a crash. Dropping all handles has the same effect. The node's
+    /// ephemeral entries are removed when its lease expires.
+    pub fn kill(self) {
+        self.inner.stop();
+    }
+
+    /// Returns the node's metrics.
+    pub fn stats(&self) -> RedisStats {
+        let backend = self.inner.presence.backend();
+        let members = self.inner.roll.members().current();
+        RedisStats {
+            connected: backend.link.is_up(),
+            lease_held: backend.holding.borrow().is_held()
+                && backend.good_until.lock().is_some_and(|until| tokio::time::Instant::now() < until),
+            owned_rows: backend.belongings.lock().len(),
+            topics: backend.topics.subscribers.names().len(),
+            blocked_pops: backend.pops.open.load(Ordering::Acquire),
+            members_up: members.iter().filter(|(_, state)| *state == MemberState::Up).count(),
+        }
+    }
+}
+
+/// Metrics of a [`RedisNode`]. For the number of keys and their memory use, see Redis's `INFO` command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RedisStats {
+    /// Whether the command connection is up.
+    pub connected: bool,
+    /// Whether this node holds its lease, which is required to own ephemeral entries.
+    pub lease_held: bool,
+    /// The number of ephemeral entries owned by this node and its sessions.
+    pub owned_rows: usize,
+    /// The number of topics and patterns that this node subscribes to.
+    pub topics: usize,
+    /// The number of blocking pops in progress. Each uses its own connection.
+    pub blocked_pops: usize,
+    /// The number of nodes with a valid lease at the last poll, including this one.
+    pub members_up: usize,
+}

@@ -1,0 +1,51 @@
+//! Startup checks of the Redis server's configuration, run once when connecting.
+//!
+//! A Redis Cluster node is rejected because it holds only some of the keys. Two other findings are logged as warnings:
+//! an eviction policy that may remove leases and ownership records, and a non-default database without a key prefix,
+//! because databases do not isolate pub/sub. If the ACL denies `INFO`, the checks that need it are skipped.
+
+use headcount_presence::Error;
+
+use super::connect::Dialer;
+use super::connection::Link;
+use super::error::Fault;
+use super::reply;
+
+/// Rejects an unsupported Redis, and warns about risky settings.
+pub(super) async fn survey(link: &Link, address: &str, dialer: &Dialer, prefix: &[u8]) -> Result<(), Error> {
+    if dialer.database() != 0 && prefix.is_empty() {
+        tracing::warn!(
+            "{address} has topics that are the same in all of its databases, so programs in other databases hear what this node publishes in database {}; \
+             set `key_prefix` to separate them",
+            dialer.database()
+        );
+    }
+    let Ok(Some(info)) = link.ask(&redis::cmd("INFO")).await.and_then(reply::text) else { return Ok(()) };
+    let info = String::from_utf8_lossy(&info);
+    refuse_cluster(&info).map_err(|fault| fault.into_error(address))?;
+    if let Some(policy) = evicting_policy(&info) {
+        tracing::warn!(
+            "{address} may evict any key when its memory is full (maxmemory-policy {policy}), including the leases of nodes, and a live node without \
+             its lease counts as dead; set `maxmemory-policy noeviction` or one of volatile-*, or give headcount a Redis of its own"
+        );
+    }
+    Ok(())
+}
+
+/// Rejects a Redis Cluster node, based on its `INFO` output.
+pub(super) fn refuse_cluster(info: &str) -> Result<(), Fault> {
+    if value(info, "cluster_enabled") == Some("1") {
+        return Err(Fault::Refused { code: "MOVED".into(), detail: "it has only a share of the keys".into() });
+    }
+    Ok(())
+}
+
+/// Returns the eviction policy if it can evict keys without an expiry and `maxmemory` is set.
+fn evicting_policy(info: &str) -> Option<&str> {
+    let policy = value(info, "maxmemory_policy")?;
+    (policy.starts_with("allkeys-") && value(info, "maxmemory")? != "0").then_some(policy)
+}
+
+fn value<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim_end)
+}

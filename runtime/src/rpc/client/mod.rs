@@ -1,0 +1,23 @@
+//! Client protocol: requests to a node from processes that are not cluster members.
+//!
+//! A client has one connection to one node and sends numbered requests, each with a name, a timeout and a value. Each
+//! request gets one reply: a value or an error. The cluster's handshake decides which clients are admitted. The module
+//! that owns a request's name, such as [`rooms`](crate::game::rooms), executes it.
+//! The server side is in `server/admin/service.rs`.
+//!
+//! # Layout
+//! - `connection`: the connection, used by both sides; `envelope`: message headers
+//! - `caller`: the client side, with failover to another node; `error`: the error type
+//!
+//! Invariant: a request is resent to another node only if the first cannot have received all of it.
+
+mod caller;
+pub(crate) mod connection;
+pub(crate) mod envelope;
+mod error;
+
+pub(crate) use self::caller::{Caller, Then};
+pub use self::error::ClientError;
+
+/// The maximum number of pending requests for each client.
+pub(crate) const MAX_OPEN_REQUESTS: usize = 256;

@@ -1,0 +1,46 @@
+//! Tests of the internal receiver API, which handles requests and one-way messages without a task for each.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::transport::To;
+use super::{Heard, Incoming};
+use crate::Node;
+
+const DEADLINE: Duration = Duration::from_mins(1);
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn messages_and_requests_of_a_node_are_received_in_one_order() {
+    let a = Node::builder("a").listen("127.0.0.1:0").start().await.unwrap();
+    let b = Node::builder("b").listen("127.0.0.1:0").seeds([a.me().addr.to_string()]).start().await.unwrap();
+    b.ready().await.unwrap();
+    let log: Arc<Mutex<Vec<Bytes>>> = Arc::default();
+    let place = Arc::clone(&log);
+    let receiver = Arc::new(move |heard| {
+        let Heard::Request(Incoming { value, owed, .. }) = heard else { panic!("nothing is missing") };
+        place.lock().push(value.clone());
+        owed.give(value);
+    });
+    let _serving = b.requests().exchange.serve("log", receiver).await.unwrap();
+    let requests = a.requests().within(DEADLINE);
+    let others = requests.exchange.others("log");
+    assert_eq!(others, [b.me().node]);
+    let mut open = Vec::new();
+    for n in 0..1_000_u32 {
+        let value = n.to_be_bytes();
+        if n % 3 == 0 {
+            open.push(requests.ask_all_bytes("log", Bytes::copy_from_slice(&value)).unwrap());
+        } else {
+            requests.exchange.tell(&To::All, "log", &[&value[..1], &value[1..]]);
+        }
+    }
+    for (n, mut replies) in (0..).step_by(3).zip(open) {
+        let (_, reply) = replies.recv().await.unwrap();
+        assert_eq!(reply.unwrap(), u32::to_be_bytes(n)[..]);
+    }
+    // The last one was a request, so everything has arrived.
+    assert!(log.lock().iter().eq((0..1_000_u32).map(u32::to_be_bytes).collect::<Vec<_>>().iter().map(|n| &n[..])));
+}

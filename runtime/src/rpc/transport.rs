@@ -1,0 +1,65 @@
+//! Request transport: finds the nodes that serve a name and sends messages to them.
+//!
+//! A cluster uses its links, and the Redis backend uses pub/sub channels. Incoming messages are passed to
+//! [`Exchange::hear`](super::dispatcher::Exchange::hear). Messages to one node arrive in the order in which they were
+//! sent.
+
+use futures::future::BoxFuture;
+use headcount_cluster::{NodeId, Origin};
+use headcount_presence::Error;
+use headcount_presence::handle::Sending;
+use headcount_presence::pubsub::direct::Losses;
+
+use super::RequestError;
+
+/// Which nodes a request goes to.
+#[derive(Debug)]
+pub(crate) enum To {
+    /// All nodes that serve the name.
+    All,
+    /// These nodes, whether or not they serve the name.
+    Nodes(Vec<NodeId>),
+}
+
+/// Identifies a request in flight to a peer. The request fails if the peer is lost after it was sent.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Underway {
+    pub(crate) peer: Origin,
+    pub(crate) since: Losses,
+}
+
+/// The message is too long for a peer older than 0.1.2.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct TooLong {
+    /// The maximum length that the peer accepts, in bytes.
+    pub(crate) limit: usize,
+}
+
+/// The transport to other nodes.
+pub(crate) trait Carrier: Send + Sync {
+    /// Announces that this node serves a name. Returns when all live nodes know it, or after `subscribe_wait`.
+    fn serve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), Error>>;
+
+    /// Withdraws the announcement.
+    fn end_serving(&self, name: &str);
+
+    /// The other nodes that serve this topic's name.
+    fn nodes(&self, topic: &[u8]) -> Vec<NodeId>;
+
+    /// Sends a request, given in parts, to other nodes. Returns for each node either the token for detecting its loss
+    /// or the reason why the request was not sent.
+    fn ask(&self, to: &To, name: &str, topic: &[u8], payload: &[&[u8]]) -> Posted<'_>;
+
+    /// Sends a reply. An unreachable peer is not an error: it detects the loss itself and stops waiting.
+    ///
+    /// # Errors
+    /// [`TooLong`]; nothing was sent.
+    fn reply(&self, peer: Origin, payload: &[&[u8]]) -> Result<(), TooLong>;
+}
+
+/// The result of sending a request, for each node.
+pub(crate) struct Posted<'a> {
+    pub(crate) nodes: Vec<(NodeId, Result<Underway, RequestError>)>,
+    /// Dropping it may write to a socket.
+    pub(crate) sending: Option<Sending<'a>>,
+}

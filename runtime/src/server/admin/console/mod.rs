@@ -1,0 +1,154 @@
+//! The operator console: Redis-style commands, with replies formatted like those of `redis-cli --no-raw`.
+//!
+//! The CLI runs a console on standard input, and every node accepts the same commands over a link
+//! ([`RemoteConsole`](crate::RemoteConsole)).
+//!
+//! - `line`: tokenizer; `request`: command parser
+//! - `reply`: reply formatting; `report`: `MEMBERS`, `STATS`, `HELP`
+//! - `subscriptions`: subscriptions and message forwarding; `session`: the server side of a remote console
+//! - `remote`: the client side of a remote console
+
+pub(crate) mod remote;
+pub mod reply;
+pub mod report;
+pub mod request;
+mod session;
+pub mod subscriptions;
+
+use std::time::Duration;
+
+use headcount_presence::{Error, Presence, Reply};
+
+use self::request::Request;
+pub(crate) use self::session::Session;
+pub use crate::server::tokenizer as line;
+use crate::{ClusterPresence, Node};
+#[cfg(feature = "redis")]
+use crate::{MemberState, RedisNode, RedisPresence};
+
+/// How long `SAVE` waits.
+const SAVE_WITHIN: Duration = Duration::from_secs(5);
+
+/// A node that can execute console commands.
+pub trait Asked: Sync {
+    /// The handle that executes data commands.
+    type Presence: Presence;
+
+    /// Returns the reply to `MEMBERS`.
+    ///
+    /// # Errors
+    /// If the member list cannot be read.
+    fn members(&self) -> impl Future<Output = Result<String, Error>> + Send;
+
+    /// Removes a node that will not return (`FORGET`).
+    ///
+    /// # Errors
+    /// A message that explains why the node was not removed.
+    fn forget(&self, name: &str) -> Result<(), String>;
+
+    /// Stops waiting for the rest of the cluster. Returns whether the node was waiting.
+    fn proceed(&self) -> bool {
+        false
+    }
+
+    /// Waits until the given number of nodes have all current data on disk.
+    fn save(&self, _nodes: usize) -> impl Future<Output = Result<(), String>> + Send {
+        async { Err("over a Redis, the Redis decides what is on disk".to_owned()) }
+    }
+
+    /// Returns the reply to `STATS`.
+    fn stats(&self) -> String;
+
+    /// Returns the reply to `DIGEST`.
+    ///
+    /// # Errors
+    /// If no digest is available.
+    fn digest(&self) -> Result<u64, Error>;
+}
+
+impl Asked for Node {
+    type Presence = ClusterPresence;
+
+    async fn members(&self) -> Result<String, Error> {
+        let me = (self.me(), self.stats().cluster.is_out_of_reach);
+        let lines = report::members(&me, &self.member_details(), &self.given_up(), &self.absent_disks());
+        Ok(match self.shortfall() {
+            Some(shortfall) => lines.replacen('\n', &format!("  {shortfall}\n"), 1),
+            None => lines,
+        })
+    }
+
+    fn forget(&self, name: &str) -> Result<(), String> {
+        self.forget(name).map_err(|reason| reason.to_string())
+    }
+
+    fn proceed(&self) -> bool {
+        self.proceed()
+    }
+
+    async fn save(&self, nodes: usize) -> Result<(), String> {
+        self.save(nodes, SAVE_WITHIN).await.map_err(|error| error.to_string())
+    }
+
+    fn stats(&self) -> String {
+        report::stats(&self.stats())
+    }
+
+    fn digest(&self) -> Result<u64, Error> {
+        Ok(self.digest())
+    }
+}
+
+#[cfg(feature = "redis")]
+impl Asked for RedisNode {
+    type Presence = RedisPresence;
+
+    async fn members(&self) -> Result<String, Error> {
+        let members: Vec<(_, MemberState)> = self.ask_members().await?;
+        Ok(report::redis_members(self.name(), &members))
+    }
+
+    fn forget(&self, _: &str) -> Result<(), String> {
+        Err("over a Redis no node counts towards a majority".to_owned())
+    }
+
+    fn stats(&self) -> String {
+        report::redis_stats(&self.stats())
+    }
+
+    fn digest(&self) -> Result<u64, Error> {
+        let message = "a digest compares copies, and over a Redis there is only one; DBSIZE counts the keys of a Redis";
+        Err(Error::Backend { backend: "redis", message: message.to_owned() })
+    }
+}
+
+/// Executes a request that has a single reply, and returns the formatted reply.
+///
+/// # Errors
+/// The errors of the command.
+pub async fn execute<N: Asked>(node: &N, presence: &N::Presence, request: Request) -> Result<String, Error> {
+    Ok(match request {
+        Request::Run(command) => reply::text(&command.execute(presence).await?),
+        Request::RunHomed(command) => reply::text(&command.execute(&presence.homed()).await?),
+        Request::RunOwned(command) => reply::text(&command.execute(&presence.owned()).await?),
+        Request::Members => node.members().await?,
+        Request::Forget(name) => match node.forget(&name) {
+            Ok(()) => reply::text(&Reply::Ok),
+            Err(reason) => reply::error(&format!("ERR {} is not written off: {reason}", reply::word(name.as_bytes()))),
+        },
+        Request::Proceed if node.proceed() => reply::text(&Reply::Ok),
+        Request::Proceed => reply::error("ERR this node does not wait for its fleet, so nothing has changed"),
+        Request::Save(nodes) => match node.save(nodes).await {
+            Ok(()) => reply::text(&Reply::Ok),
+            Err(reason) => reply::error(&format!("ERR {reason}")),
+        },
+        Request::Stats => node.stats(),
+        Request::Digest => format!("\"{:016x}\"\n", node.digest()?),
+        Request::Ping(None) => "PONG\n".to_owned(),
+        Request::Ping(Some(words)) => reply::bulk(&words),
+        Request::Help => report::HELP.to_owned(),
+        Request::Subscribe(..) | Request::Unsubscribe(..) | Request::Quit => {
+            reply::error("ERR a node does not keep this console open: the program that asks subscribes and quits")
+        }
+    })
+}

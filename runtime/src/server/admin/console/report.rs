@@ -1,0 +1,150 @@
+//! Console reports: cluster members, node statistics and help.
+//!
+//! They are human-readable, and stable enough for scripts: a member's line begins with its name, address and state, and
+//! statistics are `name:value` lines as in Redis's `INFO`.
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use crate::{Member, MemberDetails, MemberState, NodeId, NodeStats, VERSION};
+#[cfg(feature = "redis")]
+use crate::{RedisMember, RedisStats};
+
+pub const HELP: &str = "\
+Strings    SET key value [EX seconds], SETEX key seconds value, GET key, INCR key, DECR key, INCRBY key n, DECRBY key n
+Sets       SADD key member.., SREM key member.., SMEMBERS key, SISMEMBER key member, SCARD key, SINTER key..
+Hashes     HSET key field value.., HGET key field, HGETALL key, HDEL key field.., HEXISTS key field, HLEN key,
+           HINCRBY key field n, HINCRBYEX key field n seconds
+Lists      RPUSH key value.., LPUSH key value.., RPOP key, LPOP key, LLEN key, LRANGE key start stop,
+           BRPOP key.. seconds, BLPOP key.. seconds
+Once       SET key value NX [EX seconds], SETNX key value, GETSET key value, HOMED INCR key (and the other counters)
+Keys       EXISTS key.., DEL key.., EXPIRE key seconds, PERSIST key, TTL key
+Topics     SUBSCRIBE topic.., PSUBSCRIBE pattern.., UNSUBSCRIBE [topic..], PUNSUBSCRIBE [pattern..],
+           PUBLISH topic message, CHANNELS [pattern]
+Presence   OWNED command..   the same command, but its rows leave with this node
+Cluster    MEMBERS, FORGET name (of a node that will not come back), STATS, DIGEST, PING [message],
+           PROCEED (a node that waits for its fleet goes on without it),
+           SAVE [nodes] (waits until this node, or so many, have all writes on disk)
+Console    HELP, QUIT (ends it; a node's own console makes the node leave, as Ctrl-D does on a terminal, even while a pop waits)
+Quote values with blanks: \"hello all\" with \\n \\t \\xHH \\\" inside, or 'single quotes'.
+";
+
+/// Formats one line per member, this node first, and one per departed node that the cluster still counts or awaits.
+pub fn members(
+    (me, is_out_of_reach): &(Member, bool),
+    others: &[MemberDetails],
+    given_up: &[NodeId],
+    absent_disks: &[NodeId],
+) -> String {
+    let all = || std::iter::once(me).chain(others.iter().map(|other| &other.member));
+    let names = all().map(|member| member.node.whole()).chain(given_up.iter().chain(absent_disks).map(NodeId::whole));
+    let name = names.map(str::len).max().unwrap_or(0);
+    let addr = all().map(|member| member.addr.to_string().len()).max().unwrap_or(0);
+    let begin = |member: &Member, state: MemberState| {
+        let (node, at) = (member.node.whole(), member.addr.to_string());
+        format!("{node:name$}  {at:addr$}  {:4}  incarnation {}", state_name(state), member.incarnation)
+    };
+    let mark = if *is_out_of_reach { "(this node)  out of reach" } else { "(this node)" };
+    let mut text = format!("{}  {mark}  version {VERSION}\n", begin(me, MemberState::Up));
+    for other in others {
+        // Writing to a `String` cannot fail.
+        let _ = writeln!(text, "{}  {}", begin(&other.member, other.state), details(other));
+    }
+    let counted = given_up.iter().map(|node| (node, "counts towards the majority until it is back, or for a day"));
+    let awaited = absent_disks.iter().filter(|node| !given_up.contains(node));
+    for (node, why) in counted.chain(awaited.map(|node| (node, "its file may have later writes"))) {
+        let (node, nowhere) = (node.whole(), "-");
+        let _ = writeln!(text, "{node:name$}  {nowhere:addr$}  gone  {why}; FORGET writes it off");
+    }
+    text
+}
+
+/// Describes the state of the link to another member in a few words.
+pub fn link(of: &MemberDetails) -> &'static str {
+    match of.linked_for {
+        _ if of.state == MemberState::Down => "silent",
+        _ if of.is_left_out => "out of reach",
+        Some(_) if !of.has_datagrams => "no UDP",
+        Some(_) => "linked",
+        None => "no link",
+    }
+}
+
+/// The link state and its measurements, in columns.
+fn details(of: &MemberDetails) -> String {
+    let linked = link(of);
+    let round_trip =
+        of.round_trip.map_or_else(|| "-".to_owned(), |time| format!("{:.1} ms", time.as_secs_f64() * 1000.0));
+    let clock =
+        of.clock_ahead_ms.map_or_else(|| "-".to_owned(), |ahead_ms| format!("{:+.1} s", ahead_ms as f64 / 1000.0));
+    let since = humantime::format_duration(Duration::from_secs(of.state_for.as_secs()));
+    let version = of.version.as_deref().unwrap_or("-");
+    format!("{linked:12}  {round_trip:>8}  clock {clock:>6}  for {since}  version {version}")
+}
+
+/// Formats one line per member of a Redis backend, sorted by name. Redis does not store the members' addresses.
+#[cfg(feature = "redis")]
+pub fn redis_members(me: &str, members: &[(RedisMember, MemberState)]) -> String {
+    let name = members.iter().map(|(member, _)| member.name.len()).max().unwrap_or(0);
+    let line = |(member, state): &(RedisMember, MemberState)| {
+        let mark = if member.name == me { "  (this node)" } else { "" };
+        format!("{:name$}  -  {:4}  lease {}{mark}\n", member.name, state_name(*state), member.origin)
+    };
+    members.iter().map(line).collect()
+}
+
+/// Formats the statistics of a node with a Redis backend as `name:value` lines.
+#[cfg(feature = "redis")]
+pub fn redis_stats(stats: &RedisStats) -> String {
+    format!(
+        "connected:{}\nlease_held:{}\nowned_rows:{}\ntopics:{}\nblocked_pops:{}\nmembers_up:{}\n",
+        u8::from(stats.connected),
+        u8::from(stats.lease_held),
+        stats.owned_rows,
+        stats.topics,
+        stats.blocked_pops,
+        stats.members_up,
+    )
+}
+
+/// Returns the lowercase name of a member state.
+pub fn state_name(state: MemberState) -> &'static str {
+    match state {
+        MemberState::Up => "up",
+        MemberState::Down => "down",
+        MemberState::Gone => "gone",
+    }
+}
+
+/// Formats a node's statistics as `name:value` lines, like Redis's `INFO`.
+pub fn stats(stats: &NodeStats) -> String {
+    crate::metrics::table::of(stats)
+        .iter()
+        .map(|(name, value, _)| format!("{name}:{value}\n"))
+        .collect::<Vec<_>>()
+        .concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Incarnation, NodeId};
+
+    use super::*;
+
+    #[test]
+    fn members_are_one_aligned_line_each() {
+        let member = |name: &str, port: u16| Member {
+            node: NodeId::new(name).unwrap(),
+            incarnation: Incarnation(0x1f),
+            addr: ([127, 0, 0, 1], port).into(),
+        };
+        let given_up = [NodeId::new("pod-1").unwrap()];
+        assert_eq!(
+            members(&(member("a", 7946), false), &[], &given_up, &given_up),
+            format!(
+                "a      127.0.0.1:7946  up    incarnation 1f  (this node)  version {VERSION}\n\
+                 pod-1  -               gone  counts towards the majority until it is back, or for a day; FORGET writes it off\n"
+            )
+        );
+    }
+}

@@ -1,0 +1,135 @@
+//! The Redis commands. `table` lists each with its arity and handler, `unsupported` suggests alternatives to unsupported
+//! ones, and `arguments` parses arguments. Every other file is a command family.
+//!
+//! A new command needs a function in its family, a row in `table`, an entry in `docs/redis-commands.md`, and a line in
+//! `runtime/tests/differential/door/lines.rs`.
+
+// The table gives all functions one signature, and `()` is the reply OK.
+#![allow(clippy::needless_pass_by_value, clippy::unnecessary_wraps, clippy::unit_arg)]
+
+mod arguments;
+mod client;
+mod connection;
+pub(super) mod counters;
+mod expiry;
+mod hashes;
+mod introspection;
+mod keys;
+mod lists;
+mod pops;
+mod pubsub;
+mod scan;
+mod sentinel;
+mod server;
+mod sets;
+mod sorted_set_ranges;
+mod sorted_sets;
+mod strings;
+mod table;
+mod unsupported;
+mod wait;
+
+use std::sync::LazyLock;
+
+pub(super) use self::connection::check_database;
+pub(super) use self::table::COMMANDS;
+pub(super) use self::unsupported::absent;
+use super::context::{Args, Read, Write};
+use super::error::Outcome;
+use super::session::Session;
+
+pub(super) struct Command {
+    /// At most 16 lowercase letters.
+    pub(super) name: &'static str,
+    /// As in Redis: the number of arguments including the name. A negative value gives the minimum.
+    arity: i8,
+    keys: Keys,
+    traits: Traits,
+    /// Whether the command runs on the key's home node, given its arguments.
+    homed: fn(Args<'_>) -> bool,
+    pub(super) run: Run,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Run {
+    /// Runs under the read lock.
+    Read(fn(Read<'_>, Args<'_>) -> Outcome),
+    /// Runs under the write lock. Only an atomic command may defer work.
+    Write(fn(Write<'_>, Args<'_>) -> Outcome),
+    /// Never takes the lock, so it can also run while a transaction holds it.
+    Local(fn(&mut Session, Args<'_>) -> Outcome),
+    /// Takes the lock itself, or waits.
+    Alone(fn(&mut Session, Args<'_>) -> Outcome),
+}
+
+/// The key positions as reported by `COMMAND`: first, last and step.
+#[derive(Clone, Copy)]
+struct Keys([i8; 3]);
+
+#[derive(Clone, Copy)]
+pub(super) struct Traits(u8);
+
+impl Traits {
+    pub(super) const BEFORE_AUTH: Self = Self(1);
+    pub(super) const WHILE_SUBSCRIBED: Self = Self(2);
+    pub(super) const WHILE_LOADING: Self = Self(4);
+    /// Inside `MULTI`, it runs immediately instead of being queued.
+    pub(super) const UNQUEUED: Self = Self(8);
+    /// It reads its key's sorted index.
+    pub(super) const ORDERED: Self = Self(16);
+    /// Its running time grows with the data, so it is not batched with other commands.
+    pub(super) const LONG: Self = Self(32);
+    /// It touches no key, although it takes the lock or waits.
+    pub(super) const ANY_DATABASE: Self = Self(64);
+    /// It mixes messages into the output, so `CLIENT REPLY` cannot suppress what it writes.
+    pub(super) const UNMUTED: Self = Self(128);
+}
+
+impl Command {
+    #[inline]
+    pub(super) fn takes(&self, args: Args<'_>) -> bool {
+        let (words, arity) = (args.len() + 1, usize::from(self.arity.unsigned_abs()));
+        words == arity || self.arity < 0 && words > arity
+    }
+
+    #[inline]
+    pub(super) fn is(&self, traits: Traits) -> bool {
+        self.traits.0 & traits.0 != 0
+    }
+
+    #[inline]
+    pub(super) fn is_named(&self, name: &[u8]) -> bool {
+        self.name.as_bytes().eq_ignore_ascii_case(name)
+    }
+
+    /// Whether it may read or write keys of the selected database.
+    pub(super) fn uses_database(&self) -> bool {
+        !matches!(self.run, Run::Local(_)) && !self.is(Traits::WHILE_LOADING) && !self.is(Traits::ANY_DATABASE)
+    }
+
+    /// The variant that is queued inside `MULTI`.
+    pub(super) fn in_transaction(&'static self) -> &'static Self {
+        table::NON_BLOCKING.iter().find(|variant| variant.name == self.name).unwrap_or(self)
+    }
+
+    pub(super) fn is_homed(&self, args: Args<'_>) -> bool {
+        (self.homed)(args)
+    }
+}
+
+/// Looks up a command by name, ignoring case.
+#[inline]
+pub(super) fn find(name: &[u8]) -> Option<&'static Command> {
+    static BY_NAME: LazyLock<Vec<(u128, &Command)>> = LazyLock::new(|| {
+        let mut all: Vec<_> = COMMANDS.iter().map(|command| (packed(command.name.as_bytes()), command)).collect();
+        all.sort_unstable_by_key(|(name, _)| *name);
+        all
+    });
+    let sought = (name.len() <= size_of::<u128>()).then(|| packed(name))?;
+    BY_NAME.binary_search_by_key(&sought, |(name, _)| *name).ok().map(|at| BY_NAME[at].1)
+}
+
+/// Packs a name into one number. Setting bit 0x20 lowercases a letter, and never turns another byte into a letter.
+fn packed(name: &[u8]) -> u128 {
+    name.iter().fold(0, |packed, byte| packed << 8 | u128::from(byte | 0x20))
+}

@@ -1,0 +1,71 @@
+//! Unsupported Redis commands, and the alternatives that their errors suggest.
+
+use std::fmt::Write as _;
+
+use crate::server::resp::context::Args;
+use crate::server::resp::error::{Refusal, shown};
+use crate::server::resp::error_log::BEFORE_ARGUMENTS;
+
+/// Command names and the advice for them. A trailing `*` matches any suffix.
+const ABSENT: &[(&str, &str)] = &[
+    (
+        "eval* script fcall* function",
+        "headcount runs no Lua. For a lock use SET key token NX PX ms, renew it with SET key token IFEQ token PX ms, \
+         and release it with DELEX key IFEQ token. For a rate limit use INCR and EXPIRE inside MULTI",
+    ),
+    ("watch", "other nodes write at the same time. Use SET key new IFEQ old, which the key's home answers"),
+    (
+        "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread* xrevrange xsetid xtrim",
+        "headcount has no streams. Use RPUSH and BLPOP for a queue, or PUBLISH",
+    ),
+    ("move swapdb", "headcount has one database. Give the keys a prefix"),
+    (
+        "rename* copy smove msetnx lmove blmove rpoplpush brpoplpush",
+        "two keys have two homes, so no step can change both at once. Use two commands",
+    ),
+    ("incrbyfloat hincrbyfloat", "counters are whole numbers. Count in a smaller unit with INCRBY or HINCRBY"),
+    ("lset linsert", "a list grows only at its ends. Use a hash, or a sorted set"),
+    (
+        "zunion* zinter* zdiff* zrangestore zlexcount zrangebylex zrevrangebylex zremrangebylex sort sort_ro",
+        "a sorted set is read by rank or score, one key at a time. Use ZRANGE",
+    ),
+    ("zmpop bzmpop bzpopmin bzpopmax", "only lists block. Use ZPOPMIN or ZPOPMAX, or a list with BLPOP"),
+    (
+        "setbit getbit bitcount bitpos bitop bitfield* pfadd pfcount pfmerge",
+        "headcount has no bitmaps and no HyperLogLog. Use a set",
+    ),
+    (
+        "geo* json.* ft.* ts.* bf.* module lcs",
+        "headcount has strings, hashes, sets, lists and sorted sets. Keep a Redis for this",
+    ),
+    ("hexpire* hpexpire* httl hpttl hpersist hgetex hsetex", "only whole keys expire. Use a key for each field"),
+    (
+        "dump restore migrate sync psync replicaof slaveof failover",
+        "nodes replicate by themselves. Copy a Redis with `headcount import`",
+    ),
+    ("bgsave bgrewriteaof lastsave", "a node with data_dir writes its file by itself. SAVE waits for it"),
+    ("shutdown", "a node leaves on SIGTERM"),
+    (
+        "monitor debug object memory slowlog latency stats members",
+        "use INFO, the node's page, or `headcount ask ADDRESS STATS` with the address of `listen`",
+    ),
+];
+
+/// The error for a command that is not in the table.
+pub(in crate::server::resp) fn absent(name: &[u8], args: Args<'_>) -> Refusal {
+    let lower = shown(name).to_ascii_lowercase();
+    if matches!(&*lower, "cluster" | "readonly" | "readwrite" | "asking") {
+        return "ERR This instance has cluster support disabled. Every node has all keys, so use a plain client".into();
+    }
+    // Clients recognize this prefix and fall back to working without the command.
+    let mut words = format!("ERR unknown command '{}'", shown(name));
+    let fits = |known: &str| known.strip_suffix('*').map_or(known == lower, |start| lower.starts_with(start));
+    if let Some((_, advice)) = ABSENT.iter().find(|(names, _)| names.split(' ').any(fits)) {
+        return format!("{words}: {advice}").into();
+    }
+    words += BEFORE_ARGUMENTS;
+    for arg in args.iter().take(4) {
+        let _ = write!(words, "'{}' ", shown(arg));
+    }
+    words.into()
+}

@@ -1,0 +1,222 @@
+//! The I/O loop of one client connection: read all available input, run the session, and write once.
+//!
+//! Many clients send a whole pipeline before they read, so the connection keeps reading while replies are pending.
+//! Beyond `resp.max_unread_bytes`, it stops executing commands until the client reads.
+//!
+//! Other clients close the connection without reading at all. As in Redis, the commands already received are still
+//! executed, so a failed read or write does not end the connection before that.
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use tokio::time::{Instant, Sleep, sleep_until, timeout};
+use tokio_util::io::poll_read_buf;
+
+use super::PATIENCE;
+use super::clients::{End, Entered};
+use super::output::LARGE_BYTES;
+use super::parser::Requests;
+use super::session::Session;
+
+/// The number of read, execute and write rounds before yielding to other connections.
+const ROUNDS: usize = 4;
+
+/// How long the last replies may take to reach a client that keeps sending.
+const LINGER: Duration = Duration::from_secs(1);
+
+pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
+
+#[allow(clippy::struct_excessive_bools)] // they are independent of each other
+struct Connection<'a> {
+    stream: &'a mut Box<dyn Stream>,
+    requests: Requests,
+    session: Session,
+    /// False after end of input, or once the node is leaving.
+    is_reading: bool,
+    /// False once a write has failed. Replies are discarded from then on.
+    is_writing: bool,
+    /// Whether the last parse found no complete request and no input has arrived since.
+    is_hungry: bool,
+    /// Whether TLS may have buffered data that the socket has not accepted.
+    needs_flush: bool,
+    /// When a command was last executed, or the client last accepted output.
+    active: Instant,
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+/// Why a connection is closed before all requests are answered.
+enum Cut {
+    /// It was idle, or an operator killed it.
+    Quietly,
+    /// The client misbehaved. The reason is logged.
+    Because(&'static str),
+}
+
+/// Serves a client until either side ends the connection.
+pub(super) async fn serve(mut stream: Box<dyn Stream>, entered: Entered) {
+    let mut connection = Connection {
+        stream: &mut stream,
+        requests: Requests::default(),
+        session: Session::new(&entered),
+        is_reading: true,
+        is_writing: true,
+        is_hungry: true,
+        needs_flush: false,
+        active: Instant::now(),
+        timer: None,
+    };
+    let ended = poll_fn(|context| connection.poll(context)).await;
+    drop(connection);
+    match ended {
+        Ok(()) => drop(entered),
+        Err(Cut::Quietly) => return,
+        Err(Cut::Because(why)) => return entered.door.note_dropped(&entered.from(), why),
+    }
+    // Closing a socket with unread bytes resets it, and the client might lose the last replies.
+    let linger = async {
+        stream.shutdown().await?;
+        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
+    };
+    let _ = timeout(LINGER, linger).await;
+}
+
+impl Connection<'_> {
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Cut>> {
+        for _ in 0..ROUNDS {
+            self.collect(context)?;
+            let has_read = self.read(context);
+            if !self.is_reading || !self.is_writing {
+                self.abandon_blocked();
+            }
+            let (has_worked, was_held) = (self.work(), self.session.is_unconfirmed());
+            if has_worked | self.session.poll_waits(context) | self.write(context, was_held) {
+                self.active = Instant::now();
+            } else if self.is_done() {
+                return Poll::Ready(Ok(()));
+            } else if !has_read {
+                return self.poll_deadline(context);
+            }
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    fn collect(&mut self, context: &Context<'_>) -> Result<(), Cut> {
+        match self.session.client.poll(&mut self.session.out.output, context.waker()) {
+            None => {}
+            Some(End::Parting) => self.is_reading = false,
+            Some(End::Killed) => return Err(Cut::Quietly),
+            Some(End::Slow) => return Err(Cut::Because("read its messages too slowly (resp.max_unread_bytes)")),
+            Some(End::Missed) => return Err(Cut::Because("missed messages that another node had no room for")),
+        }
+        Ok(())
+    }
+
+    fn read(&mut self, context: &mut Context<'_>) -> bool {
+        let is_held_up = self.session.is_clogged() || self.session.client.is_blocked();
+        let most = if is_held_up { self.session.bounds().bytes } else { LARGE_BYTES };
+        if !self.is_reading || self.session.is_over || !self.is_hungry && self.requests.backlog() >= most {
+            return false;
+        }
+        let Poll::Ready(read) = poll_read_buf(Pin::new(&mut *self.stream), context, self.requests.room()) else {
+            return false;
+        };
+        self.is_reading = read.is_ok_and(|bytes| bytes > 0);
+        self.is_hungry = false;
+        true
+    }
+
+    /// Ends a blocked command, and with it the session. As in Redis, the commands behind it are not executed.
+    fn abandon_blocked(&mut self) {
+        let session = &mut self.session;
+        if session.abandon_blocked() && (self.requests.has_whole() || self.requests.backlog() > 0) {
+            let why = "was blocked when its connection ended, so the commands that it sent later were not executed";
+            session.door.note_dropped(&session.client.from(), why);
+        }
+    }
+
+    fn work(&mut self) -> bool {
+        if self.is_hungry || !self.session.may_work() {
+            return false;
+        }
+        let has_worked = self.session.work(&mut self.requests);
+        self.is_hungry = !has_worked || !self.requests.has_whole() && self.requests.backlog() == 0;
+        has_worked
+    }
+
+    /// Writes once the session has no more output to add. Output that was held back is written immediately, because the
+    /// next `SUBSCRIBE` would hold it back again.
+    fn write(&mut self, context: &mut Context<'_>, was_held: bool) -> bool {
+        let has_more = !self.is_hungry && self.session.may_work() && self.session.out.output.len() < LARGE_BYTES;
+        if has_more && !was_held || self.session.is_unconfirmed() {
+            return false;
+        }
+        if self.is_writing
+            && let Ok(has_written) = self.send(context)
+        {
+            return has_written;
+        }
+        self.is_writing = false;
+        self.needs_flush = false;
+        !std::mem::take(&mut self.session.out.output).is_empty()
+    }
+
+    fn send(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
+        let (output, mut has_written) = (&mut self.session.out.output, false);
+        while !output.is_empty()
+            && let Poll::Ready(sent) = Pin::new(&mut *self.stream).poll_write(context, output.front())?
+        {
+            if sent == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+            output.advance(sent);
+            has_written = true;
+        }
+        if has_written || self.needs_flush {
+            self.needs_flush = Pin::new(&mut *self.stream).poll_flush(context)?.is_pending();
+        }
+        Ok(has_written)
+    }
+
+    fn is_ending(&self) -> bool {
+        (self.session.is_over || !self.is_reading && self.is_hungry) && !self.session.is_waiting()
+    }
+
+    fn is_done(&self) -> bool {
+        self.is_ending() && self.session.out.output.is_empty() && !self.needs_flush
+    }
+
+    /// The connection's next timeout, and the reason for it.
+    fn deadline(&self) -> Option<(Instant, Cut)> {
+        let (session, idle) = (&self.session, self.session.door.settings.idle_timeout);
+        if let Some(since) = session.stranger_since {
+            return Some((since + PATIENCE, Cut::Because("did not log in within 10 s")));
+        }
+        if session.is_clogged() || self.is_ending() {
+            return Some((self.active + PATIENCE, Cut::Because("did not read its replies (resp.max_unread_bytes)")));
+        }
+        let may_idle = idle.is_zero() || session.is_waiting() || !session.subscriptions.is_empty();
+        (!may_idle).then(|| (self.active + idle, Cut::Quietly))
+    }
+
+    /// Polls the timeout. The timer is reset when it fires too early, rather than on every command.
+    fn poll_deadline(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Cut>> {
+        let Some((deadline, cut)) = self.deadline() else { return Poll::Pending };
+        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
+        if timer.deadline() > deadline || timer.is_elapsed() && timer.deadline() < deadline {
+            timer.as_mut().reset(deadline);
+        }
+        ready!(timer.as_mut().poll(context));
+        if timer.deadline() < deadline {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        Poll::Ready(Err(cut))
+    }
+}

@@ -1,0 +1,52 @@
+//! The log of refused commands.
+//!
+//! Libraries often swallow an error reply, so the operator must learn of it from the node. Each kind of error is logged
+//! once. Clients choose parts of the text, so the number of kinds is bounded.
+
+use std::collections::BTreeSet;
+
+use headcount_cluster::NodeId;
+use parking_lot::Mutex;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::clients::Client;
+use super::error::{Refusal, shown};
+
+/// The maximum number of error kinds that a node logs in its lifetime.
+const MAX_KINDS: usize = 256;
+
+/// What follows this in an error quotes arguments, which may be secret.
+pub(super) const BEFORE_ARGUMENTS: &str = ", with args beginning with: ";
+
+pub(super) struct RefusalLog {
+    node: NodeId,
+    /// Hashes of the error kinds already logged.
+    kinds: Mutex<BTreeSet<u64>>,
+}
+
+impl RefusalLog {
+    pub(super) fn new(node: NodeId) -> Self {
+        Self { node, kinds: Mutex::default() }
+    }
+
+    /// Logs a refusal if it is the first of its kind.
+    pub(super) fn record(&self, client: &Client, command: &[u8], Refusal(error): &Refusal) {
+        let error = error.split(BEFORE_ARGUMENTS).next().unwrap_or_default();
+        let Some(kinds) = self.insert(error) else { return };
+        let (node, client) = (&self.node, client.describe());
+        let printable = |text: &str| text.replace(char::is_control, " ");
+        let (command, error) = (printable(&shown(command).to_uppercase()), printable(error));
+        tracing::warn!(%node, "a Redis command was refused: {command} of the client {client} got \"{error}\". Further errors of this kind are only counted, in `resp_refused`");
+        if kinds == MAX_KINDS {
+            tracing::warn!(%node, "{MAX_KINDS} kinds of refused Redis commands were logged; further kinds are only counted, in `resp_refused`");
+        }
+    }
+
+    /// Records an error kind. If it is new and within the limit, returns the number of kinds. Errors that differ only
+    /// in non-letter characters or in case are of the same kind.
+    fn insert(&self, error: &str) -> Option<usize> {
+        let letters: Vec<u8> = error.bytes().filter(u8::is_ascii_alphabetic).map(|c| c.to_ascii_lowercase()).collect();
+        let mut kinds = self.kinds.lock();
+        (kinds.len() < MAX_KINDS && kinds.insert(xxh3_64(&letters))).then(|| kinds.len())
+    }
+}

@@ -1,0 +1,92 @@
+//! Unix-specific support: Unix domain sockets and the open file limit.
+
+#[cfg(not(unix))]
+pub(super) use self::elsewhere::{Accepted, UnixSocket, make_room, open};
+#[cfg(unix)]
+pub(super) use self::here::{Accepted, UnixSocket, make_room, open};
+
+#[cfg(unix)]
+mod here {
+    use std::io::{self, ErrorKind};
+    use std::os::unix::fs::FileTypeExt as _;
+    pub(crate) use std::os::unix::net::UnixStream as Accepted;
+    use std::path::{Path, PathBuf};
+
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    use tokio::net::{UnixListener, UnixStream};
+
+    use crate::server::resp::connection::Stream;
+
+    /// File descriptors reserved for links, HTTP and the embedding program, if the limit is at least twice this number.
+    const SPARE_FILES: u64 = 1024;
+
+    /// A listening socket that removes its file on drop.
+    pub(crate) struct UnixSocket {
+        listener: UnixListener,
+        path: PathBuf,
+    }
+
+    impl UnixSocket {
+        /// Binds the socket. Replaces a stale socket left by a dead process, but never any other file.
+        pub(crate) fn bind(path: &Path) -> io::Result<Self> {
+            let is_socket = path.symlink_metadata().is_ok_and(|about| about.file_type().is_socket());
+            if is_socket && Accepted::connect(path).is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused) {
+                std::fs::remove_file(path)?;
+            }
+            Ok(Self { listener: UnixListener::bind(path)?, path: path.to_owned() })
+        }
+
+        pub(crate) async fn accept(&self) -> io::Result<Accepted> {
+            self.listener.accept().await?.0.into_std()
+        }
+    }
+
+    impl Drop for UnixSocket {
+        fn drop(&mut self) {
+            // If removal fails, the file is replaced at the next start.
+            let _ = std::fs::remove_file(&self.path);
+        }
+    }
+
+    pub(crate) fn open(stream: Accepted) -> io::Result<Box<dyn Stream>> {
+        Ok(Box::new(UnixStream::from_std(stream)?))
+    }
+
+    /// Raises the open file limit to fit `clients` connections, as Redis does. Returns how many clients fit.
+    pub(crate) fn make_room(clients: usize) -> usize {
+        let (Rlimit { current, maximum }, wanted) = (getrlimit(Resource::Nofile), clients as u64 + SPARE_FILES);
+        let Some(current) = current.filter(|current| *current < wanted) else { return clients };
+        let raised = maximum.map_or(wanted, |maximum| maximum.min(wanted));
+        let files = setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum }).map_or(current, |()| raised);
+        clients.min((files - SPARE_FILES.min(files / 2)) as usize)
+    }
+}
+
+#[cfg(not(unix))]
+mod elsewhere {
+    use std::io::{self, ErrorKind};
+    pub(crate) use std::net::TcpStream as Accepted;
+    use std::path::Path;
+
+    use crate::server::resp::connection::Stream;
+
+    pub(crate) enum UnixSocket {}
+
+    impl UnixSocket {
+        pub(crate) fn bind(_: &Path) -> io::Result<Self> {
+            Err(io::Error::new(ErrorKind::Unsupported, "this system has no Unix sockets"))
+        }
+
+        pub(crate) async fn accept(&self) -> io::Result<Accepted> {
+            match *self {}
+        }
+    }
+
+    pub(crate) fn open(_: Accepted) -> io::Result<Box<dyn Stream>> {
+        Err(ErrorKind::Unsupported.into())
+    }
+
+    pub(crate) fn make_room(clients: usize) -> usize {
+        clients
+    }
+}

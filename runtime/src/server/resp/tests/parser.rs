@@ -1,0 +1,98 @@
+//! Tests of the request parser, compared with the parser of the `redis` crate.
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+use proptest::sample::select;
+
+use super::packed;
+use crate::server::resp::error::Refusal;
+use crate::server::resp::parser::{Bounds, Requests};
+
+const BOUNDS: Bounds = Bounds { requests: 3, words: 100, bytes: 10_000, name: "here" };
+
+type Request = Vec<Vec<u8>>;
+
+/// Parses input that arrives in pieces of these lengths. Returns the requests and the final error, if any.
+fn parsed(mut bytes: &[u8], pieces: &[usize]) -> (Vec<Request>, Option<Refusal>) {
+    let (mut requests, mut found) = (Requests::default(), Vec::new());
+    for piece in pieces.iter().cycle() {
+        requests.room().extend_from_slice(bytes.split_off(..bytes.len().min(*piece)).unwrap());
+        if let Err(malformed) = requests.parse(BOUNDS) {
+            return (found, Some(malformed));
+        }
+        // One at a time, so that bytes also arrive while requests wait.
+        let next = requests.front().map(|words| words.iter().map(|word| word.to_vec()).collect());
+        if next.is_none() && bytes.is_empty() {
+            break;
+        }
+        found.extend(next);
+        requests.pop();
+    }
+    (found, None)
+}
+
+fn oracle(mut bytes: &[u8]) -> Vec<Request> {
+    let mut parser = redis::Parser::new();
+    std::iter::from_fn(|| redis::from_redis_value(parser.parse_value(&mut bytes).ok()?).ok()).collect()
+}
+
+fn requests() -> impl Strategy<Value = Vec<Request>> {
+    vec(vec(vec(prop_oneof![any::<u8>(), select(b"\r\n*$0")], 0..40), 1..12), 0..12)
+}
+
+fn pieces() -> impl Strategy<Value = Vec<usize>> {
+    vec(prop_oneof![1_usize..4, 1_usize..400], 1..6)
+}
+
+proptest! {
+    #[test]
+    fn requests_are_read_as_the_oracle_reads_them_however_they_are_cut(
+        requests in requests(), pieces in pieces(), lost in 0_usize..20,
+    ) {
+        let mut bytes: Vec<u8> = requests.iter().flat_map(|words| packed(words)).collect();
+        bytes.truncate(bytes.len().saturating_sub(lost));
+        prop_assert_eq!(parsed(&bytes, &pieces), (oracle(&bytes), None));
+    }
+
+    #[test]
+    fn damaged_bytes_come_to_the_same_however_they_are_cut(
+        requests in requests(),
+        damage in vec((any::<prop::sample::Index>(), prop_oneof![any::<u8>(), select(b"\r\n*$-9\"' ")]), 1..5),
+        pieces in pieces(),
+    ) {
+        let mut bytes: Vec<u8> = requests.iter().flat_map(|words| packed(words)).collect();
+        for (at, byte) in damage {
+            bytes.insert(at.index(bytes.len() + 1), byte);
+        }
+        prop_assert_eq!(parsed(&bytes, &pieces), parsed(&bytes, &[usize::MAX]));
+    }
+}
+
+#[test]
+fn inline_commands_have_quotes_and_stand_between_others() {
+    let bytes = b"SET \"a b\" '\\x' \"\\x00\"\r\n\r\n*0\r\n*-1\r\n*1\r\n$4\r\nPING\r\nECHO  x\n";
+    let expected: [&[&[u8]]; 3] = [&[b"SET", b"a b", b"\\x", b"\0"], &[b"PING"], &[b"ECHO", b"x"]];
+    let (found, malformed) = parsed(bytes, &[1]);
+    assert_eq!(found, expected);
+    assert_eq!(malformed, None);
+}
+
+#[test]
+fn a_length_takes_no_memory_before_its_bytes_have_come() {
+    let mut requests = Requests::default();
+    requests.room().extend_from_slice(b"*1000000\r\n$60000000\r\nab");
+    assert_eq!(requests.parse(Bounds { words: 1 << 20, bytes: 1 << 26, ..BOUNDS }), Ok(()));
+    assert!(requests.room().capacity() < 10_000);
+}
+
+#[test]
+fn the_buffer_stays_small_when_bytes_only_arrive_while_requests_wait() {
+    let (mut requests, request) = (Requests::default(), packed(&[b"PING".to_vec()]));
+    requests.room().extend_from_slice(&request.repeat(10));
+    for _ in 0..10_000 {
+        requests.parse(BOUNDS).unwrap();
+        requests.room().extend_from_slice(&request);
+        requests.pop();
+    }
+    assert!(requests.room().capacity() < 10_000);
+}
