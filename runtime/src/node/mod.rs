@@ -433,9 +433,20 @@ pub(crate) struct RespFigures {
     pub(crate) address: OnceLock<SocketAddr>,
     #[cfg(feature = "resp")]
     pub(crate) tls: OnceLock<Tls>,
+    /// The queue of console commands for the command table. It is never set on a simulated node.
+    #[cfg(feature = "resp")]
+    pub(crate) console: OnceLock<mpsc::UnboundedSender<TableCommand>>,
     pub(crate) connections: AtomicUsize,
     pub(crate) commands: AtomicU64,
     pub(crate) dropped: AtomicU64,
     pub(crate) wrong_logins: AtomicU64,
     pub(crate) refused: AtomicU64,
+}
+
+/// A console command for the Redis protocol's command table, and the channel for its RESP2 reply.
+#[cfg(feature = "resp")]
+#[derive(Debug)]
+pub(crate) struct TableCommand {
+    pub(crate) words: Vec<bytes::Bytes>,
+    pub(crate) reply: oneshot::Sender<Vec<u8>>,
 }

@@ -56,7 +56,7 @@ impl Outside {
         crate::server::http::open(node, &self.config)?;
         Ok(Doors {
             #[cfg(feature = "resp")]
-            resp: crate::server::resp::OpenDoor::open(node, &self.config)?,
+            resp: Some(crate::server::resp::OpenDoor::open(node, &self.config)?),
         })
     }
 

@@ -27,6 +27,12 @@ fn a_running_node_answers_what_its_console_would() {
     assert_eq!(refused.status.code(), Some(1));
     assert_eq!(text(&ask(&nodes[0], &["SISMEMBER lobby 'alice b.'"])), "(integer) 1\n", "a line in one piece");
 
+    #[cfg(feature = "resp")]
+    {
+        assert_eq!(text(&ask(&nodes[0], &["TYPE", "lobby"])), "set\n");
+        assert_eq!(nodes[1].ask("TYPE lobby"), ["set"], "on standard input");
+    }
+
     let mut talking = program();
     talking.args(["ask", nodes[1].address(), "--cluster", "test"]).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut talking = talking.spawn().unwrap();

@@ -73,6 +73,7 @@ async fn the_console_is_the_same_and_says_what_there_is_not_over_a_redis() {
     assert_eq!(b.ask("HOMED INCR ticket"), ["(integer) 2"]);
     assert!(a.ask("OWNED RPUSH jobs x").concat().starts_with("(error) ERR redis: "));
     assert!(a.ask("DIGEST").concat().starts_with("(error) ERR redis: a digest compares copies"));
+    assert_eq!(a.ask("MGET a b"), ["(error) ERR unknown command 'mget'"], "only a cluster node has the command table");
     a.ask("OWNED HSET at alice a");
     let stats = a.ask("STATS");
     for line in ["connected:1", "lease_held:1", "owned_rows:1", "topics:0"] {

@@ -5,6 +5,7 @@
 
 mod access;
 mod cluster;
+mod console;
 mod durability;
 mod endings;
 mod large;

@@ -17,6 +17,11 @@ impl Refusal {
         Error::WrongArity { command: command.to_owned() }.into()
     }
 
+    pub(super) fn needs_connection(command: &str) -> Self {
+        format!("ERR '{command}' needs a connection of its own, which the console does not have; use the Redis port")
+            .into()
+    }
+
     pub(super) fn subcommand(command: &str, given: &[u8], known: &str) -> Self {
         let given = shown(given);
         format!("ERR unknown subcommand or wrong number of arguments for '{given}'. headcount has {command} {known}")

@@ -10,11 +10,13 @@
 //! - `session`: per-client state and dispatch; `transaction`: `MULTI`; `subscriptions`: pub/sub
 //! - `commands/`: the command table, and one file per command family; `context`: the command context
 //! - `sorted_index`: indexes of sorted sets
+//! - `console`: execution of table commands for the console
 
 mod auth;
 mod clients;
 mod commands;
 mod connection;
+pub(crate) mod console;
 mod context;
 mod error;
 mod error_log;
@@ -34,6 +36,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use headcount_presence::{ClusterPresence, Limits};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -105,21 +108,25 @@ impl Door {
 pub(crate) struct OpenDoor {
     door: Arc<Door>,
     tasks: JoinSet<()>,
+    /// Not among `tasks`, because remote consoles are still served while the node leaves.
+    _console: JoinSet<()>,
     _threads: DropGuard,
 }
 
 impl OpenDoor {
-    /// Starts the server if the settings enable it. Must be called on the node's thread.
-    pub(crate) fn open(node: &Node, config: &Config) -> Result<Option<Self>, NodeError> {
-        if !config.resp.is_on() {
-            return Ok(None);
-        }
+    /// Starts serving the console, and Redis clients if the settings enable that. Must be called on the node's thread.
+    pub(crate) fn open(node: &Node, config: &Config) -> Result<Self, NodeError> {
         let (door, ended) = (Arc::new(Door::new(node, config)), CancellationToken::new());
-        let entrance = Entrance::bind(Arc::clone(&door), &config.resp_addrs()?, ended.clone())?;
         let (mut tasks, ordered) = (JoinSet::new(), Arc::clone(&door));
-        tasks.spawn_local(entrance.admit());
+        if config.resp.is_on() {
+            tasks.spawn_local(Entrance::bind(Arc::clone(&door), &config.resp_addrs()?, ended.clone())?.admit());
+        }
         tasks.spawn_local(async move { ordered.orders.drop_unused().await });
-        Ok(Some(Self { door, tasks, _threads: ended.drop_guard() }))
+        let (commands, queue) = mpsc::unbounded_channel();
+        node.resp.console.get_or_init(|| commands);
+        let mut console = JoinSet::new();
+        console.spawn_local(console::serve(Arc::clone(&door), queue, ended.clone()));
+        Ok(Self { door, tasks, _console: console, _threads: ended.drop_guard() })
     }
 
     /// Stops accepting clients, and closes each connection once it has answered the requests already received.

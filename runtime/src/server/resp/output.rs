@@ -60,6 +60,15 @@ impl Output {
         self.chunks.pop_front_if(|chunk| chunk.is_empty());
     }
 
+    /// Returns all bytes in one buffer.
+    pub(super) fn into_bytes(self) -> Vec<u8> {
+        if self.chunks.is_empty() {
+            return self.tail;
+        }
+        let pieces: Vec<&[u8]> = self.chunks.iter().map(AsRef::as_ref).chain([&self.tail[..]]).collect();
+        pieces.concat()
+    }
+
     fn seal(&mut self) {
         if !self.tail.is_empty() {
             self.chunk_bytes += self.tail.len();

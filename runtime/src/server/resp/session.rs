@@ -3,6 +3,7 @@
 //! A session does no I/O. Consecutive data commands run in a batch under one acquisition of the state lock, up to the
 //! first that has to wait for another node.
 
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
@@ -34,6 +35,9 @@ const TURN: Duration = Duration::from_millis(1);
 /// Input limits before authentication. Only one request is parsed at a time, so the one after `AUTH` gets the new
 /// limits.
 const OF_STRANGERS: Bounds = Bounds { requests: 1, words: 10, bytes: 16 * 1024, name: "before AUTH" };
+
+/// The client id of the console. Those of Redis clients begin at 1.
+const CONSOLE_ID: u64 = 0;
 
 #[allow(clippy::struct_excessive_bools)] // they are independent of each other
 pub(super) struct Session {
@@ -72,6 +76,16 @@ pub(super) enum ReplyMode {
 
 impl Session {
     pub(super) fn new(Entered { door, client }: &Entered) -> Self {
+        Self::for_client(door, client)
+    }
+
+    /// Creates an authenticated session that is not registered as a client.
+    pub(super) fn for_console(door: &Arc<Door>) -> Self {
+        let client = Arc::new(Client::new(CONSOLE_ID, None, None, door.settings.max_unread_bytes));
+        Self { stranger_since: None, ..Self::for_client(door, &client) }
+    }
+
+    fn for_client(door: &Arc<Door>, client: &Arc<Client>) -> Self {
         Self {
             door: Arc::clone(door),
             client: Arc::clone(client),
@@ -170,6 +184,37 @@ impl Session {
         }
         self.door.node.resp.commands.fetch_add(done, Ordering::Relaxed);
         done > 0
+    }
+
+    /// Executes one command of the console, and waits until its reply is in the output.
+    pub(super) async fn execute_for_console(&mut self, name: &[u8], args: Args<'_>) {
+        let admitted = match commands::find(name) {
+            Some(command) if command.is(Traits::CONNECTION) => Err(Refusal::needs_connection(command.name)),
+            _ => self.admit(name, args),
+        };
+        let shared = Arc::clone(&self.door.node.shared);
+        match admitted {
+            Err(refusal) => self.out.error(&refusal),
+            Ok(command) => {
+                self.prepare(command, args);
+                match command.run {
+                    Run::Read(_) => shared.read(|state, now| self.read(command, args, state, now)),
+                    Run::Write(_) => shared.write_and_send(|state, now| {
+                        self.run(command, args, state, now);
+                        state.settle(now);
+                    }),
+                    Run::Local(run) | Run::Alone(run) => {
+                        let outcome = run(self, args);
+                        self.out.settle(0, outcome);
+                    }
+                }
+            }
+        }
+        poll_fn(|context| {
+            self.poll_waits(context);
+            if self.is_waiting() { Poll::Pending } else { Poll::Ready(()) }
+        })
+        .await;
     }
 
     /// Executes the next request, and any that can share its lock acquisition. Returns how many ran.
@@ -352,6 +397,9 @@ impl Session {
     /// log. Nor is `LOADING`, which is normal at startup.
     #[cold]
     fn note_refused(&self, command: &[u8], refusal: &Refusal) {
+        if self.client.id == CONSOLE_ID {
+            return;
+        }
         self.door.node.resp.refused.fetch_add(1, Ordering::Relaxed);
         if self.is_admitted() && !refusal.0.starts_with("LOADING") {
             self.door.refusals.record(&self.client, command, refusal);

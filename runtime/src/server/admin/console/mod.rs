@@ -3,7 +3,7 @@
 //! The CLI runs a console on standard input, and every node accepts the same commands over a link
 //! ([`RemoteConsole`](crate::RemoteConsole)).
 //!
-//! - `line`: tokenizer; `request`: command parser
+//! - `line`: tokenizer; `request`: command parser; `table`: fall-through to the Redis port's commands
 //! - `reply`: reply formatting; `report`: `MEMBERS`, `STATS`, `HELP`
 //! - `subscriptions`: subscriptions and message forwarding; `session`: the server side of a remote console
 //! - `remote`: the client side of a remote console
@@ -14,9 +14,12 @@ pub mod report;
 pub mod request;
 mod session;
 pub mod subscriptions;
+#[cfg(feature = "resp")]
+mod table;
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use headcount_presence::{Error, Presence, Reply};
 
 use self::request::Request;
@@ -56,6 +59,12 @@ pub trait Asked: Sync {
         async { Err("over a Redis, the Redis decides what is on disk".to_owned()) }
     }
 
+    /// Executes a command of the Redis port's table, and returns the formatted reply. Returns `None` if this node has
+    /// no such table, because the table works only on a cluster node's replica.
+    fn execute_from_table(&self, _words: Vec<Bytes>) -> impl Future<Output = Option<Result<String, Error>>> + Send {
+        async { None }
+    }
+
     /// Returns the reply to `STATS`.
     fn stats(&self) -> String;
 
@@ -88,6 +97,11 @@ impl Asked for Node {
 
     async fn save(&self, nodes: usize) -> Result<(), String> {
         self.save(nodes, SAVE_WITHIN).await.map_err(|error| error.to_string())
+    }
+
+    #[cfg(feature = "resp")]
+    async fn execute_from_table(&self, words: Vec<Bytes>) -> Option<Result<String, Error>> {
+        table::execute(self, words).await
     }
 
     fn stats(&self) -> String {
@@ -131,6 +145,7 @@ pub async fn execute<N: Asked>(node: &N, presence: &N::Presence, request: Reques
         Request::Run(command) => reply::text(&command.execute(presence).await?),
         Request::RunHomed(command) => reply::text(&command.execute(&presence.homed()).await?),
         Request::RunOwned(command) => reply::text(&command.execute(&presence.owned()).await?),
+        Request::Table { words, error, .. } => node.execute_from_table(words).await.unwrap_or(Err(error))?,
         Request::Members => node.members().await?,
         Request::Forget(name) => match node.forget(&name) {
             Ok(()) => reply::text(&Reply::Ok),

@@ -66,17 +66,21 @@ pub fn quoted(bytes: &[u8]) -> String {
     text
 }
 
-fn integer(number: i64) -> String {
+pub(super) fn integer(number: i64) -> String {
     format!("(integer) {number}\n")
 }
 
-fn list(items: impl Iterator<Item = String>) -> String {
+/// Numbers the items. The further lines of a nested list are indented.
+pub(super) fn list(items: impl Iterator<Item = String>) -> String {
     let items: Vec<String> = items.collect();
     if items.is_empty() {
         return "(empty array)\n".to_owned();
     }
     let width = items.len().to_string().len();
-    let numbered = |text: String, (index, item): (usize, &String)| text + &format!("{:>width$}) {item}", index + 1);
+    let indented = format!("\n{:width$}  ", "");
+    let numbered = |text: String, (index, item): (usize, &String)| {
+        text + &format!("{:>width$}) {}\n", index + 1, item.trim_end().replace('\n', &indented))
+    };
     items.iter().enumerate().fold(String::new(), numbered)
 }
 

@@ -25,6 +25,8 @@ Presence   OWNED command..   the same command, but its rows leave with this node
 Cluster    MEMBERS, FORGET name (of a node that will not come back), STATS, DIGEST, PING [message],
            PROCEED (a node that waits for its fleet goes on without it),
            SAVE [nodes] (waits until this node, or so many, have all writes on disk)
+Redis      The other commands and options of the Redis port, such as MGET, TYPE, KEYS, SET .. XX and ZADD (COMMAND lists
+           them), except those that need a connection, such as MULTI. Not with the Redis backend or without feature resp.
 Console    HELP, QUIT (ends it; a node's own console makes the node leave, as Ctrl-D does on a terminal, even while a pop waits)
 Quote values with blanks: \"hello all\" with \\n \\t \\xHH \\\" inside, or 'single quotes'.
 ";

@@ -1,7 +1,8 @@
 //! The console command parser.
 //!
-//! Data commands are parsed as a [`Command`]; the others are specific to the console. Command names are
-//! case-insensitive, and a wrong number of arguments produces Redis's error message.
+//! A line is one of the console's own commands, or a [`Command`], which runs on every backend. What neither accepts
+//! falls through to the command table of the Redis port. Command names are case-insensitive, and a wrong number of
+//! arguments produces Redis's error message.
 
 use std::num::NonZeroUsize;
 
@@ -18,6 +19,13 @@ pub enum Request {
     RunOwned(Command),
     /// Like [`Request::Run`], but increments atomically on the key's home node.
     RunHomed(Command),
+    /// A command, or a form of one, that only the Redis port's command table has.
+    Table {
+        words: Vec<Bytes>,
+        needs_ready: bool,
+        /// The reply of a node that has no command table.
+        error: Error,
+    },
     Subscribe(Kind, Vec<Bytes>),
     /// With no names, unsubscribes from everything of this kind.
     Unsubscribe(Kind, Vec<Bytes>),
@@ -39,6 +47,7 @@ impl Request {
     /// Whether the request must wait until the node is ready, because it could otherwise read incomplete data.
     pub fn needs_ready(&self) -> bool {
         match self {
+            Self::Table { needs_ready, .. } => *needs_ready,
             Self::Run(_)
             | Self::RunOwned(_)
             | Self::RunHomed(_)
@@ -73,6 +82,7 @@ impl Request {
             ("members", 0) => Self::Members,
             ("forget", 1) => Self::Forget(String::from_utf8_lossy(&args[0]).into_owned()),
             ("stats" | "info", 0) => Self::Stats,
+            ("info", 1..) => fall_through(words, Error::WrongArity { command: name })?,
             ("proceed", 0) => Self::Proceed,
             ("save", 0) => Self::Save(1),
             ("save", 1) => Self::Save(
@@ -83,16 +93,30 @@ impl Request {
             ("help", _) => Self::Help,
             ("quit" | "exit", 0) => Self::Quit,
             (
-                "owned" | "homed" | "subscribe" | "psubscribe" | "members" | "forget" | "stats" | "info" | "digest"
-                | "proceed" | "save" | "ping" | "quit" | "exit",
+                "owned" | "homed" | "subscribe" | "psubscribe" | "members" | "forget" | "stats" | "digest" | "proceed"
+                | "save" | "ping" | "quit" | "exit",
                 _,
             ) => {
                 return Err(Error::WrongArity { command: name });
             }
-            _ => Self::Run(Command::parse(words)?),
+            _ => Command::parse(words).map(Self::Run).or_else(|error| fall_through(words, error))?,
         };
         Ok(request)
     }
+}
+
+/// Returns a request for the command table if that knows the rejected command, or more forms of it. Otherwise returns
+/// the error.
+#[cfg_attr(not(feature = "resp"), allow(unused_variables))]
+fn fall_through(words: &[Bytes], error: Error) -> Result<Request, Error> {
+    #[cfg(feature = "resp")]
+    if let Some(entry) = crate::server::resp::console::lookup(words)
+        && (matches!(error, Error::UnknownCommand { .. })
+            || entry.takes_arguments && matches!(error, Error::WrongArity { .. } | Error::Syntax))
+    {
+        return Ok(Request::Table { words: words.to_vec(), needs_ready: entry.needs_ready, error });
+    }
+    Err(error)
 }
 
 /// Parses the command after `HOMED`. Only counter commands are accepted, because the prefix would not affect others.

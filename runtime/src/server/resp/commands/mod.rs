@@ -2,7 +2,7 @@
 //! ones, and `arguments` parses arguments. Every other file is a command family.
 //!
 //! A new command needs a function in its family, a row in `table`, an entry in `docs/redis-commands.md`, and a line in
-//! `runtime/tests/differential/door/lines.rs`.
+//! `runtime/tests/differential/door/lines.rs`. The console then has it too, unless its row is marked `CONNECTION`.
 
 // The table gives all functions one signature, and `()` is the reply OK.
 #![allow(clippy::needless_pass_by_value, clippy::unnecessary_wraps, clippy::unit_arg)]
@@ -67,7 +67,7 @@ pub(super) enum Run {
 struct Keys([i8; 3]);
 
 #[derive(Clone, Copy)]
-pub(super) struct Traits(u8);
+pub(super) struct Traits(u16);
 
 impl Traits {
     pub(super) const BEFORE_AUTH: Self = Self(1);
@@ -83,6 +83,8 @@ impl Traits {
     pub(super) const ANY_DATABASE: Self = Self(64);
     /// It mixes messages into the output, so `CLIENT REPLY` cannot suppress what it writes.
     pub(super) const UNMUTED: Self = Self(128);
+    /// It reads or changes the state of the client's connection, so the console cannot execute it.
+    pub(super) const CONNECTION: Self = Self(256);
 }
 
 impl Command {

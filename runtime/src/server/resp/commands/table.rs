@@ -22,10 +22,11 @@ const ALL: Keys = Keys([1, -1, 1]);
 const LONG: &[Traits] = &[Traits::LONG];
 const ORDERED: &[Traits] = &[Traits::ORDERED, Traits::LONG];
 const ANY_DATABASE: &[Traits] = &[Traits::ANY_DATABASE];
+const CONNECTION: &[Traits] = &[Traits::CONNECTION];
 const LOADING: &[Traits] = &[Traits::WHILE_LOADING];
 const LISTENING: &[Traits] = &[Traits::WHILE_LOADING, Traits::WHILE_SUBSCRIBED];
 const UNMUTED: &[Traits] = &[Traits::UNMUTED];
-const SUBSCRIBING: &[Traits] = &[Traits::WHILE_LOADING, Traits::WHILE_SUBSCRIBED, Traits::UNMUTED];
+const SUBSCRIBING: &[Traits] = &[Traits::WHILE_LOADING, Traits::WHILE_SUBSCRIBED, Traits::UNMUTED, Traits::CONNECTION];
 const LOGIN: &[Traits] = &[Traits::WHILE_LOADING, Traits::BEFORE_AUTH];
 const FRAMING: &[Traits] = &[Traits::WHILE_LOADING, Traits::UNQUEUED];
 const ALWAYS: &[Traits] = &[Traits::WHILE_LOADING, Traits::WHILE_SUBSCRIBED, Traits::BEFORE_AUTH, Traits::UNQUEUED];
@@ -153,26 +154,26 @@ pub(in crate::server::resp) static COMMANDS: &[Command] = &[
     alone("punsubscribe", -1, |session, args| pubsub::unsubscribe(session, args, Pattern)).with(SUBSCRIBING),
     alone("sunsubscribe", -1, |session, args| pubsub::unsubscribe(session, args, Shard)).with(SUBSCRIBING),
     // The connection
-    alone("hello", -1, connection::hello).with(LOGIN).with(UNMUTED),
-    local("auth", -2, connection::auth).with(LOGIN),
+    alone("hello", -1, connection::hello).with(LOGIN).with(UNMUTED).with(CONNECTION),
+    local("auth", -2, connection::auth).with(LOGIN).with(CONNECTION),
     local("ping", -1, connection::ping).with(LISTENING),
     local("echo", 2, |session, args| session.out.put(args[0])).with(LOADING),
-    local("select", 2, connection::select).with(LOADING),
-    local("client", -2, client::client).with(LOADING),
-    local("acl", -2, connection::acl).with(LOADING),
-    local("quit", -1, connection::quit).with(ALWAYS),
-    alone("reset", 1, connection::reset).with(ALWAYS).with(UNMUTED),
-    local("multi", 1, transaction::multi).with(FRAMING),
-    alone("exec", 1, transaction::exec).with(FRAMING),
-    local("discard", 1, transaction::discard).with(FRAMING),
-    local("unwatch", 1, transaction::unwatch).with(LOADING),
+    local("select", 2, connection::select).with(LOADING).with(CONNECTION),
+    local("client", -2, client::client).with(LOADING).with(CONNECTION),
+    local("acl", -2, connection::acl).with(LOADING).with(CONNECTION),
+    local("quit", -1, connection::quit).with(ALWAYS).with(CONNECTION),
+    alone("reset", 1, connection::reset).with(ALWAYS).with(UNMUTED).with(CONNECTION),
+    local("multi", 1, transaction::multi).with(FRAMING).with(CONNECTION),
+    alone("exec", 1, transaction::exec).with(FRAMING).with(CONNECTION),
+    local("discard", 1, transaction::discard).with(FRAMING).with(CONNECTION),
+    local("unwatch", 1, transaction::unwatch).with(LOADING).with(CONNECTION),
     // The server. ioredis asks a subscribed connection for INFO, and without it never restores its subscriptions.
     alone("info", -1, server::info).with(LISTENING),
     local("config", -2, server::config).with(LOADING),
     local("command", -1, introspection::command).with(LOADING),
     local("time", 1, server::time).with(LOADING),
     local("role", 1, sentinel::role).with(LOADING),
-    local("sentinel", -2, sentinel::sentinel),
+    local("sentinel", -2, sentinel::sentinel).with(CONNECTION),
     alone("save", 1, server::save).with(ANY_DATABASE),
     alone("wait", 3, wait::wait).with(ANY_DATABASE),
     alone("waitaof", 4, wait::waitaof).with(ANY_DATABASE),

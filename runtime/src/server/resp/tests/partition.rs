@@ -19,7 +19,7 @@ struct Side {
     node: Node,
     client: redis::Client,
     connection: MultiplexedConnection,
-    _door: Option<OpenDoor>,
+    _door: OpenDoor,
 }
 
 impl Side {

@@ -1,0 +1,81 @@
+//! Console access to the command table, whether or not the Redis port is open.
+//!
+//! Each command runs in a session of its own, on a worker thread that starts with the first command. The session needs
+//! no password, because whoever reaches the console already has full access to the data. It is not a Redis client, so
+//! it appears neither in `CLIENT LIST` nor in the port's metrics.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use headcount_presence::Error;
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
+
+use super::Door;
+use super::commands::{self, Traits};
+use super::replies::Replies;
+use super::session::Session;
+use crate::game::lease::Spawner;
+use crate::node::{Node, TableCommand};
+
+/// What the command table says about a command line.
+pub(crate) struct Entry {
+    /// Whether the number of arguments is valid.
+    pub(crate) takes_arguments: bool,
+    /// Whether the command must wait until the node is ready.
+    pub(crate) needs_ready: bool,
+}
+
+/// Looks up a command line in the table.
+pub(crate) fn lookup(words: &[Bytes]) -> Option<Entry> {
+    let (name, args) = words.split_first()?;
+    let command = commands::find(name)?;
+    let args: Vec<&[u8]> = args.iter().map(AsRef::as_ref).collect();
+    Some(Entry {
+        takes_arguments: command.takes(&args),
+        needs_ready: !command.is(Traits::WHILE_LOADING) && !command.is(Traits::CONNECTION),
+    })
+}
+
+/// Executes a command and returns its reply in RESP2. Dropping the future cancels the command, as closing a connection
+/// does. Returns `None` for a simulated node, which has no command table.
+pub(crate) async fn execute(node: &Node, words: Vec<Bytes>) -> Option<Result<Vec<u8>, Error>> {
+    let (reply, replied) = oneshot::channel();
+    if node.resp.console.get()?.send(TableCommand { words, reply }).is_err() {
+        return Some(Err(Error::Closed));
+    }
+    // The node has stopped if the sender is dropped, and the command may have run by then.
+    Some(replied.await.map_err(|_| Error::OutcomeUnknown))
+}
+
+/// Hands the console's commands to the worker thread, which runs until `ended` is cancelled.
+pub(super) async fn serve(door: Arc<Door>, mut queue: mpsc::UnboundedReceiver<TableCommand>, ended: CancellationToken) {
+    let mut thread = None;
+    while let Some(command) = queue.recv().await {
+        match thread.take().map_or_else(|| Spawner::on_new_thread("headcount-console", ended.clone()), Ok) {
+            Ok(spawner) => {
+                let door = Arc::clone(&door);
+                thread.insert(spawner).spawn(move || run(door, command));
+            }
+            Err(error) => {
+                let mut out = Replies::default();
+                out.error(
+                    &format!("ERR the command was not executed, because no thread can be started: {error}").into(),
+                );
+                drop(command.reply.send(out.output.into_bytes()));
+            }
+        }
+    }
+}
+
+async fn run(door: Arc<Door>, TableCommand { words, mut reply }: TableCommand) {
+    let words: Vec<&[u8]> = words.iter().map(AsRef::as_ref).collect();
+    let Some((name, args)) = words.split_first() else { return };
+    let mut session = Session::for_console(&door);
+    tokio::select! {
+        biased;
+        () = session.execute_for_console(name, args) => {}
+        () = reply.closed() => return,
+    }
+    drop(reply.send(std::mem::take(&mut session.out.output).into_bytes()));
+}
