@@ -179,6 +179,7 @@ pub struct Incarnation(pub u64);
 
 impl Incarnation {
     /// Creates the incarnation of a run that starts at `wall_ms`, using the low bits of `random`.
+    #[doc(alias = "random")]
     pub fn draw(wall_ms: u64, random: u64) -> Self {
         Self((wall_ms << RANDOM_BITS) | (random & ((1 << RANDOM_BITS) - 1)))
     }

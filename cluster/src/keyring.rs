@@ -18,9 +18,10 @@ const KEY_BYTES: usize = 32;
 /// A cluster key: a shared secret of 32 random bytes that authenticates nodes and encrypts their traffic. Its text form
 /// is base64.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Key([u8; KEY_BYTES]);
+#[doc(alias = "Key")]
+pub struct ClusterKey([u8; KEY_BYTES]);
 
-impl Key {
+impl ClusterKey {
     /// Generates a random key.
     #[allow(clippy::disallowed_methods)] // a key must not be guessed from a seed
     pub fn generate() -> Self {
@@ -39,19 +40,19 @@ impl Key {
         format!("{:08x}", u32::from_be_bytes(first))
     }
 
-    /// Returns the key in base64. `Key` does not implement `Display`, so that it is not logged by accident.
+    /// Returns the key in base64. `ClusterKey` does not implement `Display`, so that it is not logged by accident.
     pub fn to_base64(&self) -> String {
         STANDARD.encode(self.0)
     }
 }
 
-impl fmt::Debug for Key {
+impl fmt::Debug for ClusterKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Key(..)")
     }
 }
 
-impl FromStr for Key {
+impl FromStr for ClusterKey {
     type Err = KeyError;
 
     fn from_str(text: &str) -> Result<Self, KeyError> {
@@ -64,6 +65,7 @@ impl FromStr for Key {
 /// The reason why a key or a list of keys is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
+#[doc(alias = "ClusterKeyError")]
 pub enum KeyError {
     /// The text is not base64.
     #[error("a key is 32 bytes in base64; `headcount keygen` makes one")]
@@ -84,6 +86,7 @@ pub enum KeyError {
 
 /// How a node treats plaintext traffic. The modes let a running cluster enable encryption in stages.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[doc(alias("ClusterKeyMode", "encryption"))]
 pub enum KeyMode {
     /// Sends plaintext, and accepts both plaintext and encrypted traffic.
     Accept,
@@ -115,7 +118,7 @@ pub struct UnknownMode;
 /// A node's keys. The first encrypts, and any of them can decrypt. They can be replaced while the node runs.
 #[derive(Debug)]
 pub struct Keyring {
-    keys: RwLock<Arc<[Key]>>,
+    keys: RwLock<Arc<[ClusterKey]>>,
     mode: KeyMode,
     refused_datagrams: AtomicU64,
 }
@@ -125,7 +128,7 @@ impl Keyring {
     ///
     /// # Errors
     /// [`KeyError::Count`] if there are no keys or too many.
-    pub fn new(keys: Vec<Key>, mode: KeyMode) -> Result<Arc<Self>, KeyError> {
+    pub fn new(keys: Vec<ClusterKey>, mode: KeyMode) -> Result<Arc<Self>, KeyError> {
         let keys = RwLock::new(checked(keys)?);
         Ok(Arc::new(Self { keys, mode, refused_datagrams: AtomicU64::new(0) }))
     }
@@ -134,18 +137,18 @@ impl Keyring {
     ///
     /// # Errors
     /// [`KeyError::Count`] if there are no keys or too many. The keys are then unchanged.
-    pub fn replace(&self, keys: Vec<Key>) -> Result<(), KeyError> {
+    pub fn replace(&self, keys: Vec<ClusterKey>) -> Result<(), KeyError> {
         *self.keys.write().unwrap_or_else(PoisonError::into_inner) = checked(keys)?;
         Ok(())
     }
 
-    pub(crate) fn keys(&self) -> Arc<[Key]> {
+    pub(crate) fn keys(&self) -> Arc<[ClusterKey]> {
         Arc::clone(&self.keys.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Returns the [fingerprints](Key::fingerprint) of the keys, starting with the key that encrypts.
+    /// Returns the [fingerprints](ClusterKey::fingerprint) of the keys, starting with the key that encrypts.
     pub fn fingerprints(&self) -> Vec<String> {
-        self.keys().iter().map(Key::fingerprint).collect()
+        self.keys().iter().map(ClusterKey::fingerprint).collect()
     }
 
     /// Returns how plaintext traffic is treated.
@@ -163,7 +166,7 @@ impl Keyring {
     }
 }
 
-fn checked(keys: Vec<Key>) -> Result<Arc<[Key]>, KeyError> {
+fn checked(keys: Vec<ClusterKey>) -> Result<Arc<[ClusterKey]>, KeyError> {
     if (1..=MAX_KEYS).contains(&keys.len()) { Ok(keys.into()) } else { Err(KeyError::Count { count: keys.len() }) }
 }
 

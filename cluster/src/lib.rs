@@ -55,7 +55,7 @@ pub use counters::ClusterStats;
 pub use error::StartError;
 pub use event::ClusterEvent;
 pub use id::{Incarnation, InvalidNodeId, NodeId, Origin};
-pub use keyring::{Key, KeyError, KeyMode, Keyring};
+pub use keyring::{ClusterKey, KeyError, KeyMode, Keyring};
 pub use link::{Class, Link, LinkFull};
 pub use member::{GoneReason, Member, MemberDetails, MemberState};
 pub use net::admission::{Client, Place};

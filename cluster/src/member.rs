@@ -44,12 +44,14 @@ pub enum GoneReason {
     /// It left gracefully.
     Left,
     /// It was Down for the whole grace period.
+    #[doc(alias = "timed_out")]
     GraceOver,
     /// A newer incarnation of the same node was seen.
     Superseded,
     /// Another node reported it as Gone, without a reason.
     Reported,
     /// An operator removed it with `FORGET`. Nodes of version 0.1.0 lack this variant and receive `Left` instead.
+    #[doc(alias = "forgotten")]
     WrittenOff,
 }
 
@@ -70,6 +72,7 @@ pub struct MemberDetails {
     /// How far the member's wall clock is ahead of this node's, in milliseconds.
     pub clock_ahead_ms: Option<i64>,
     /// Whether the member is running but unreachable from some nodes, so that it is not the home node of any key.
+    #[doc(alias = "unreachable")]
     pub is_left_out: bool,
     /// Whether the member's gossip arrives over UDP. If not, gossip falls back to the TCP link.
     pub has_datagrams: bool,

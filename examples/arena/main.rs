@@ -39,7 +39,8 @@ async fn serve(listener: TcpListener, listen: String, seeds: Vec<String>) -> Res
     let node = Node::builder(&name).cluster("arena").listen(listen).seeds(seeds);
     let node = node.join_timeout(Duration::from_secs(1)).start().await?;
 
-    let arena = Arena { matches: node.actors("pong"), wins: node.ranking("wins").await?, presence: node.presence() };
+    let arena =
+        Arena { matches: node.actors("pong"), wins: node.leaderboard("wins").await?, presence: node.presence() };
     let _hosting = arena.matches.host().await?;
     // List this server, so that browsers can fail over to it.
     node.presence().owned().sadd("servers", address.to_string()).await?;

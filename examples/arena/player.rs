@@ -5,7 +5,7 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use headcount::actors::{ActorError, Actors, Seat, Update};
-use headcount::{ClusterPresence, Presence as _, Ranking};
+use headcount::{ClusterPresence, Leaderboard, Presence as _};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -15,7 +15,7 @@ use crate::pong::{Pong, Steer};
 #[derive(Clone)]
 pub(crate) struct Arena {
     pub(crate) matches: Actors<Pong>,
-    pub(crate) wins: Ranking,
+    pub(crate) wins: Leaderboard,
     pub(crate) presence: ClusterPresence,
 }
 

@@ -20,6 +20,29 @@ use crate::values::Values;
 ///
 /// Cloning a handle is cheap, and any thread may call any method.
 ///
+/// # Examples
+/// Code that is generic over `Presence` runs on a node, on the Redis backend and in process:
+///
+/// ```
+/// # use headcount_presence as headcount;
+/// use headcount::{Error, LocalPresence, Presence};
+///
+/// /// Adds a player to the lobby, and returns a ticket number that is unique in the cluster.
+/// async fn enter(presence: &impl Presence, player: &str) -> Result<i64, Error> {
+///     presence.owned().sadd("lobby", player).await?; // removed if this node crashes
+///     presence.atomic().incr("ticket").await
+/// }
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let presence = LocalPresence::new(); // or `node.presence()`
+/// assert_eq!(enter(&presence, "alice").await?, 1);
+/// assert_eq!(enter(&presence, "bob").await?, 2);
+/// assert_eq!(presence.scard("lobby").await?, 2);
+/// # Ok(())
+/// # }
+/// ```
+///
 /// # Dropping a future
 /// A future may be dropped at any time, as `tokio::select!` and `tokio::time::timeout` do. A command starts when its
 /// future is first polled. Dropping the future after that has the following effect:
@@ -38,7 +61,7 @@ use crate::values::Values;
 /// # Commands at a key's home
 /// Most commands execute on the calling node and are eventually consistent: concurrent writes merge. *Atomic commands*
 /// are those whose result must not be returned twice: pops, `set_nx`, `getset`, `compare_and_set`, and increments
-/// through [`homed`](Self::homed). They execute one at a time on the key's *home node*, one of the nodes that are Up
+/// through [`atomic`](Self::atomic). They execute one at a time on the key's *home node*, one of the nodes that are Up
 /// and ready, and return once the write has been replicated to the calling node. The guarantees are:
 ///
 /// - While no node joins or leaves, each result is returned once in the whole cluster. The home node first applies
@@ -394,6 +417,18 @@ pub trait Presence: Clone + Send + Sync + 'static {
     /// Results are unique only if every increment of the key uses such a handle. A value may be skipped: if a home node
     /// becomes unreachable after applying an increment but before replicating it, the next home node applies it too,
     /// and both increments count once the first node is reachable again.
+    ///
+    /// To implement `Presence` for your own type, provide this behaviour in the required method
+    /// `fn homed(&self) -> Self`, which is the former name of this one and is hidden from the documentation.
+    #[doc(alias = "homed")]
+    #[must_use]
+    fn atomic(&self) -> Self {
+        self.homed()
+    }
+
+    /// The former name of [`atomic`](Self::atomic). It remains the required method, because released implementations
+    /// of this trait define it.
+    #[doc(hidden)]
     #[must_use]
     fn homed(&self) -> Self;
 
@@ -411,6 +446,7 @@ pub trait Presence: Clone + Send + Sync + 'static {
     /// A value is owned by its last writer. When that owner leaves, the previous value is not restored. When the owner
     /// of the previous value leaves, the new value remains.
     #[must_use]
+    #[doc(alias = "ephemeral")]
     fn owned(&self) -> Self;
 
     /// Returns a handle whose writes and subscriptions are owned by a new session, for example one player's connection.

@@ -145,6 +145,7 @@ pub enum Error {
     #[error(
         "ERR this command writes at the key's home, so its rows cannot belong to a node or a session; use a handle of shared rows, or `Node::lock` for a lock that ends with its server"
     )]
+    #[doc(alias = "AtomicOwned")]
     HomedOwned,
     /// The backend, for example Redis, failed or cannot execute the command. The message says so if the command may
     /// have been executed anyway.

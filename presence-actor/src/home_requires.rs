@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 /// The nodes that must agree before a key's home node executes an atomic command.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[doc(alias = "quorum")]
 pub enum HomeRequires {
     /// All nodes that can reach each other. During a partition every side serves, so a result is unique only within its
     /// side.

@@ -172,7 +172,7 @@ async fn ranking() {
         node.presence().hset("wins", player, at * 7919 % 100_003).await.expect("a write");
     }
     let start = Instant::now();
-    let wins = node.ranking("wins").await.expect("a ranking");
+    let wins = node.leaderboard("wins").await.expect("a ranking");
     println!("a million players are sorted in {:.2?}", start.elapsed());
     let each = |what: &str, call: &dyn Fn(&str)| {
         let start = Instant::now();

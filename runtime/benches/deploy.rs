@@ -53,7 +53,7 @@ async fn restarts(requires: HomeRequires) {
 /// Counts for as long as something takes.
 async fn count(name: &str, node: &Node, meanwhile: impl Future<Output = ()>) {
     let (calls, failed, longest) = (Cell::new(0), Cell::new(0), Cell::new(Duration::ZERO));
-    let (homed, is_over) = (node.presence().homed(), Cell::new(false));
+    let (homed, is_over) = (node.presence().atomic(), Cell::new(false));
     let counting = join_all((0..20).map(async |key| {
         while !is_over.get() {
             let began = Instant::now();

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
-use headcount::{Event, Key, LocalPresence, Node, Presence};
+use headcount::{ClusterKey, Event, LocalPresence, Node, Presence};
 use headcount_cluster::{Incarnation, Member, NodeId, WallMs};
 use headcount_presence::core::State;
 use headcount_presence::{Limits, Owner};
@@ -37,7 +37,7 @@ fn main() {
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
     runtime.block_on(async {
         between_two_nodes(None).await;
-        between_two_nodes(Some(&Key::generate())).await;
+        between_two_nodes(Some(&ClusterKey::generate())).await;
         joiner().await;
     });
 }
@@ -211,13 +211,13 @@ fn repair() {
     assert_eq!(digest, other);
 }
 
-async fn start(name: &str, seed: Option<&Node>, key: Option<&Key>) -> Node {
+async fn start(name: &str, seed: Option<&Node>, key: Option<&ClusterKey>) -> Node {
     let node = measure::start_with(name, seed, key).await;
     node.ready().await.expect("a ready node");
     node
 }
 
-async fn between_two_nodes(key: Option<&Key>) {
+async fn between_two_nodes(key: Option<&ClusterKey>) {
     let a = start("a", None, key).await;
     let b = start("b", Some(&a), key).await;
     let (on_a, on_b) = (a.presence(), b.presence());

@@ -94,9 +94,9 @@
 //! # }
 //! ```
 //!
-//! # `homed`: atomic commands
+//! # `atomic`: atomic commands
 //! Counters are CRDTs, so two nodes that increment concurrently may both see the same result. An increment through
-//! [`homed`](Presence::homed) runs on the key's home node and is atomic across the cluster, as are pops,
+//! [`atomic`](Presence::atomic) runs on the key's home node and is atomic across the cluster, as are pops,
 //! [`set_nx`](Presence::set_nx) and [`compare_and_set`](Presence::compare_and_set).
 //!
 //! ```
@@ -105,8 +105,8 @@
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! let presence = LocalPresence::new();
-//! assert_eq!(presence.homed().incr("ticket").await?, 1);
-//! assert_eq!(presence.homed().incr("ticket").await?, 2);
+//! assert_eq!(presence.atomic().incr("ticket").await?, 1);
+//! assert_eq!(presence.atomic().incr("ticket").await?, 2);
 //! assert!(presence.set_nx("seat:7", "alice").await?);
 //! assert!(!presence.set_nx("seat:7", "bob").await?, "alice has the seat");
 //! # Ok(())
@@ -126,7 +126,7 @@
 //!   - `game/socketio`: the adapter for socketioxide servers
 //!   - `game/lease`: a node's lease and worker threads
 //!   - `game/lock`: [`Lock`], distributed locks
-//!   - `game/leaderboard`: [`Ranking`], leaderboards
+//!   - `game/leaderboard`: [`Leaderboard`], leaderboards
 //!   - `game/actors`: hosted [actors] and matchmaking
 //! - [`node`]: [`Node`] and its builder; `redis_backend/node.rs`: their equivalents for the Redis backend
 //! - `metrics/`: counters and gauges, and their export
@@ -165,6 +165,8 @@ pub mod backend {
     /// [`RedisNode`] or [`RedisPresence`].
     pub mod redis {
         pub use crate::redis_backend::*;
+        #[doc(hidden)] // former names
+        pub use crate::redis_backend::{ImportRefusal as Refusal, ImportRefusedKeys as Refused};
     }
 }
 
@@ -176,7 +178,7 @@ pub mod disk {
 pub use bytes::Bytes;
 pub use config::{Config, ConfigError};
 pub use game::actors;
-pub use game::leaderboard::{Ranked, Ranking};
+pub use game::leaderboard::{Leaderboard, LeaderboardEntry};
 pub use game::lock::Lock;
 pub use game::rooms::{
     Acks, Emitter, Packet, RoomChange, RoomChanges, Rooms, RoomsError, Selection, Socket, SocketEvent, SocketInfo,
@@ -185,8 +187,8 @@ pub use game::rooms::{
 pub use game::socketio::{Acknowledgements, HeadcountAdapter, SocketIoError, SocketIoState};
 #[doc(inline)]
 pub use headcount_cluster::{
-    ClusterStats, GoneReason, Incarnation, Key, KeyError, KeyMode, Member, MemberDetails, MemberState, NodeId, Origin,
-    VERSION,
+    ClusterKey, ClusterStats, GoneReason, Incarnation, KeyError, KeyMode, Member, MemberDetails, MemberState, NodeId,
+    Origin, VERSION,
 };
 #[doc(inline)]
 pub use headcount_presence::{
@@ -203,8 +205,8 @@ pub use node::{
 pub use persistence::DiskError;
 #[cfg(feature = "redis")]
 pub use redis_backend::{
-    Import, ImportError, ImportReport, RedisBuilder, RedisClients, RedisMember, RedisMemberEvent, RedisMembers,
-    RedisNode, RedisNodeBuilder, RedisPresence, RedisStats, Refusal, Refused,
+    Import, ImportError, ImportRefusal, ImportRefusedKeys, ImportReport, RedisBuilder, RedisClients, RedisMember,
+    RedisMemberEvent, RedisMembers, RedisNode, RedisNodeBuilder, RedisPresence, RedisStats,
 };
 pub use rpc::client::ClientError;
 pub use rpc::{Asked, Replies, RequestError, Requests, ServeError, Serving};
@@ -214,3 +216,12 @@ pub use server::admin::console;
 pub use server::admin::console::remote::RemoteConsole;
 #[cfg(feature = "http")]
 pub use server::http::LastWarnings;
+
+// Former names, which released programs use.
+#[doc(hidden)]
+pub use game::leaderboard::{Leaderboard as Ranking, LeaderboardEntry as Ranked};
+#[doc(hidden)]
+pub use headcount_cluster::ClusterKey as Key;
+#[cfg(feature = "redis")]
+#[doc(hidden)]
+pub use redis_backend::{ImportRefusal as Refusal, ImportRefusedKeys as Refused};

@@ -85,7 +85,7 @@ impl Seal {
         };
         let (nonce, sealed) = rest.split_first_chunk::<NONCE_BYTES>()?;
         let payload = || Payload { msg: sealed, aad: self.cluster.as_bytes() };
-        let open = |key: &super::Key| {
+        let open = |key: &super::ClusterKey| {
             XChaCha20Poly1305::new(key.bytes().into()).decrypt(&XNonce::from(*nonce), payload()).ok()
         };
         self.keyring.keys().iter().find_map(open)

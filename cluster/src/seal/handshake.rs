@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind};
 use snow::{Builder, HandshakeState, TransportState};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::{Key, KeyMode, Seal};
+use super::{ClusterKey, KeyMode, Seal};
 use crate::link::client::{self, ClientRefusal, Reception};
 use crate::link::handshake::{Answer, PREFIX_BYTES, Refusal, Versions, decode_prefix, encode, frame};
 use crate::network::Stream;
@@ -103,12 +103,12 @@ async fn answer(stream: &mut Box<dyn Stream>, bytes: &[u8]) -> io::Result<()> {
     stream.flush().await
 }
 
-fn read_first(seal: &Seal, key: &Key, message: &[u8]) -> Option<HandshakeState> {
+fn read_first(seal: &Seal, key: &ClusterKey, message: &[u8]) -> Option<HandshakeState> {
     let mut state = builder(seal, key).ok()?.build_responder().ok()?;
     state.read_message(message, &mut []).ok().map(|_| state)
 }
 
-fn builder<'a>(seal: &'a Seal, key: &'a Key) -> io::Result<Builder<'a>> {
+fn builder<'a>(seal: &'a Seal, key: &'a ClusterKey) -> io::Result<Builder<'a>> {
     let pattern = PATTERN.parse().map_err(noise)?;
     Builder::new(pattern)
         .prologue(seal.cluster.as_bytes())

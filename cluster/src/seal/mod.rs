@@ -24,7 +24,7 @@ use self::datagram::SealedDatagrams;
 pub use self::handshake::{SEALED_VERSIONS, is_sealed, other_keys};
 pub use self::stream::LENGTH_BYTES;
 use self::stream::SealedStream;
-use crate::keyring::{Key, KeyMode, Keyring};
+use crate::keyring::{ClusterKey, KeyMode, Keyring};
 use crate::network::{Datagrams, Listener, Network, Stream};
 
 /// A network that authenticates and encrypts traffic with the cluster key.

@@ -5,12 +5,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use super::*;
 use crate::keyring::{KeyError, MAX_KEYS};
 
-fn seal(keys: &[&Key], mode: KeyMode, cluster: &str) -> Seal {
+fn seal(keys: &[&ClusterKey], mode: KeyMode, cluster: &str) -> Seal {
     let keys = keys.iter().map(|key| (*key).clone()).collect();
     Seal { keyring: Keyring::new(keys, mode).unwrap(), cluster: cluster.into() }
 }
 
-fn key(byte: u8) -> Key {
+fn key(byte: u8) -> ClusterKey {
     use base64::Engine;
     base64::engine::general_purpose::STANDARD.encode([byte; 32]).parse().unwrap()
 }
@@ -49,20 +49,20 @@ async fn talk(ours: &Seal, theirs: &Seal) -> [Result<Vec<u8>, String>; 2] {
 
 #[test]
 fn a_key_has_a_fingerprint_of_its_own() {
-    let [one, other] = [Key::generate(), Key::generate()];
-    assert_eq!(one.fingerprint(), one.to_base64().parse::<Key>().unwrap().fingerprint());
+    let [one, other] = [ClusterKey::generate(), ClusterKey::generate()];
+    assert_eq!(one.fingerprint(), one.to_base64().parse::<ClusterKey>().unwrap().fingerprint());
     assert_ne!(one.fingerprint(), other.fingerprint());
     assert_eq!(one.fingerprint().len(), 8);
 }
 
 #[test]
 fn a_key_is_32_bytes_in_base64_and_is_not_shown() {
-    let made = Key::generate();
+    let made = ClusterKey::generate();
     assert_eq!(made.to_base64().parse(), Ok(made.clone()));
-    assert_ne!(made, Key::generate());
+    assert_ne!(made, ClusterKey::generate());
     assert_eq!(format!("{made:?}"), "Key(..)");
-    assert_eq!("not a key!".parse::<Key>(), Err(KeyError::NotBase64));
-    assert_eq!("c2hvcnQ=".parse::<Key>(), Err(KeyError::Length { bytes: 5 }));
+    assert_eq!("not a key!".parse::<ClusterKey>(), Err(KeyError::NotBase64));
+    assert_eq!("c2hvcnQ=".parse::<ClusterKey>(), Err(KeyError::Length { bytes: 5 }));
     assert_eq!(Keyring::new(vec![], KeyMode::Require).unwrap_err(), KeyError::Count { count: 0 });
     assert!(Keyring::new(vec![made; MAX_KEYS + 1], KeyMode::Require).is_err());
 }

@@ -41,6 +41,7 @@ impl fmt::Debug for PresenceRef {
 /// A tracked session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "PresenceEntry")]
 pub struct Present {
     /// The session's identifier.
     pub reference: PresenceRef,

@@ -51,7 +51,7 @@ impl Call {
             Self::Smembers => "smembers of 100",
             Self::Incr => "incr",
             Self::OwnedHset => "owned().hset",
-            Self::HomedIncr => "homed().incr",
+            Self::HomedIncr => "atomic().incr",
             Self::SetNx => "set_nx, taken",
             Self::PushAndPop => "rpush, then lpop",
             Self::Publish => "publish, until heard",
@@ -99,7 +99,7 @@ impl<P: Presence> Caller<P> {
             presences = presences.iter().map(Presence::owned).collect();
         }
         if call == Call::HomedIncr {
-            presences = presences.iter().map(Presence::homed).collect();
+            presences = presences.iter().map(Presence::atomic).collect();
         }
         Self { call, presences, key, players, next: task, hears }
     }

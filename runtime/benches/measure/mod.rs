@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use futures::FutureExt;
-use headcount::{Config, Key, Node};
+use headcount::{ClusterKey, Config, Node};
 
 /// Rounds of which the median counts.
 pub(crate) const ROUNDS: usize = 7;
@@ -50,7 +50,7 @@ pub(crate) async fn start(name: &str, seed: Option<&Node>) -> Node {
 }
 
 /// The same with a key.
-pub(crate) async fn start_with(name: &str, seed: Option<&Node>, key: Option<&Key>) -> Node {
+pub(crate) async fn start_with(name: &str, seed: Option<&Node>, key: Option<&ClusterKey>) -> Node {
     let mut config = Config::default();
     config.name = Some(name.to_owned());
     "127.0.0.1:0".clone_into(&mut config.listen);

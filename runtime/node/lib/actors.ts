@@ -41,8 +41,13 @@ export class Actors {
   }
 
   /** Returns a handle with a different timeout for each call. The default is 15,000 ms. */
-  within(milliseconds: number): Actors {
+  timeout(milliseconds: number): Actors {
     return new Actors({ ...this.kind, milliseconds }, this.#mail);
+  }
+
+  /** The former name of {@link timeout}. */
+  within(milliseconds: number): Actors {
+    return this.timeout(milliseconds);
   }
 
   /** Starts an actor on one of the hosts, unless one with this id already exists. */

@@ -40,7 +40,7 @@ export interface Native {
   kill(node: number): void;
 
   presence(node: number): number;
-  derive(handle: number, kind: "owned" | "session" | "homed" | "raw"): number;
+  derive(handle: number, kind: "owned" | "session" | "atomic" | "raw"): number;
   acknowledged(handle: number, nodes: number, milliseconds: number): number;
   endHandle(handle: number): void;
 

@@ -56,7 +56,7 @@ export class Presence<Value extends string | Buffer = string> {
   /** Whether commands complete synchronously and return strings, so that the fast paths can be used. */
   readonly #isPlain: boolean;
   #owned?: Presence<Value>;
-  #homed?: Presence<Value>;
+  #atomic?: Presence<Value>;
   #raw?: Presence<Buffer>;
 
   /** @internal */
@@ -93,8 +93,13 @@ export class Presence<Value extends string | Buffer = string> {
    * Returns a handle whose increments are atomic: they run on the key's home node, one at a time, so each caller in the
    * cluster sees the result of all earlier ones.
    */
+  atomic(): Presence<Value> {
+    return (this.#atomic ??= new Presence(native.derive(this.#handle, "atomic"), this.#mail, false));
+  }
+
+  /** The former name of {@link atomic}. */
   homed(): Presence<Value> {
-    return (this.#homed ??= new Presence(native.derive(this.#handle, "homed"), this.#mail, false));
+    return this.atomic();
   }
 
   /** Returns a handle that reads values as `Buffer`s instead of strings. */

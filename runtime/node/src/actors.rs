@@ -54,7 +54,7 @@ pub struct Kind {
 impl Kind {
     fn actors(&self) -> Result<Actors<Foreign>, Failure> {
         let actors = nodes::open(self.node)?.0.actors(&self.name);
-        Ok(self.milliseconds.map(|milliseconds| actors.within(within(milliseconds))).unwrap_or(actors))
+        Ok(self.milliseconds.map(|milliseconds| actors.timeout(within(milliseconds))).unwrap_or(actors))
     }
 
     /// Runs a call as a stream, so that JavaScript can cancel it.

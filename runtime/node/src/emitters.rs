@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use headcount::{ClientError, Emitter, Key, Selection};
+use headcount::{ClientError, ClusterKey, Emitter, Selection};
 use napi_derive::napi;
 
 use crate::RUNTIME;
@@ -21,7 +21,7 @@ thread_local! {
 }
 
 fn failed(error: &ClientError) -> Failure {
-    let code = if error.may_have_been_carried_out() { "UNKNOWN" } else { "NOTSENT" };
+    let code = if error.may_have_been_executed() { "UNKNOWN" } else { "NOTSENT" };
     Failure::new(code.to_owned(), error.to_string())
 }
 
@@ -34,7 +34,7 @@ pub fn open_emitter(
     wake: Wake,
     call: Address,
 ) -> Result<u32, Failure> {
-    let key: Option<Key> = key
+    let key: Option<ClusterKey> = key
         .map(|key| key.parse())
         .transpose()
         .map_err(|error: headcount::KeyError| Failure::new("BADOPTION".to_owned(), error.to_string()))?;

@@ -44,14 +44,14 @@ pub(crate) fn with<R>(number: u32, ask: impl FnOnce(&Handle) -> Result<R, Failur
     })
 }
 
-/// Derives an `owned`, `session`, `homed` or `raw` handle.
+/// Derives an `owned`, `session`, `atomic` or `raw` handle.
 #[napi]
 pub fn derive(number: u32, kind: String) -> Result<u32, Failure> {
     let made = with(number, |handle| {
         let presence = match kind.as_str() {
             "owned" => handle.presence.owned(),
             "session" => handle.presence.session(),
-            "homed" => handle.presence.homed(),
+            "atomic" => handle.presence.atomic(),
             _ => handle.presence.clone(),
         };
         Ok(Handle { presence, is_raw: handle.is_raw || kind == "raw", ..handle.clone() })

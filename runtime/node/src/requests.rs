@@ -34,7 +34,7 @@ fn owe(reply: oneshot::Sender<Bytes>) -> u32 {
 fn failed(error: &RequestError) -> Failure {
     match error {
         RequestError::Closed => closed(error),
-        _ if error.may_have_been_carried_out() => Failure::new("UNKNOWN".to_owned(), error.to_string()),
+        _ if error.may_have_been_executed() => Failure::new("UNKNOWN".to_owned(), error.to_string()),
         _ => Failure::new("NOTSENT".to_owned(), error.to_string()),
     }
 }
@@ -94,7 +94,7 @@ pub fn ask(
     call: Address,
 ) -> Result<(), Failure> {
     let (node, mail) = nodes::open(node)?;
-    let requests = node.requests().within(within(milliseconds));
+    let requests = node.requests().timeout(within(milliseconds));
     node.runtime().spawn(async move {
         let reply = requests.ask_bytes(other, &name, value).await;
         mail.answer(call, reply.map(|reply| Piece::stored(&reply, false)).map_err(|error| failed(&error)));
@@ -106,7 +106,7 @@ pub fn ask(
 #[napi]
 pub fn ask_all(node: u32, name: String, value: Data, milliseconds: f64, call: Address) -> Result<(), Failure> {
     let (node, mail) = nodes::open(node)?;
-    let requests = node.requests().within(within(milliseconds));
+    let requests = node.requests().timeout(within(milliseconds));
     node.runtime().spawn(async move {
         let mut replies = match requests.ask_all_bytes(&name, value) {
             Ok(replies) => replies,

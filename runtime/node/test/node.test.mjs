@@ -23,6 +23,10 @@ async function until(holds) {
 
 const code = (expected) => (error) => error.code === expected && error instanceof Error;
 
+test("homed is the former name of atomic", () => {
+  assert.equal(a.presence.homed(), a.presence.atomic());
+});
+
 test("what one node writes another reads", async () => {
   const [here, there] = [a.presence, b.presence];
   assert.equal(await here.hset("room", "players", 5), true);
@@ -54,7 +58,7 @@ test("bytes come back as they were", async () => {
 });
 
 test("answers that are given once are given once", async () => {
-  const sums = await Promise.all([a, b, a, b].map(({ presence }) => presence.homed().incr("ticket")));
+  const sums = await Promise.all([a, b, a, b].map(({ presence }) => presence.atomic().incr("ticket")));
   assert.deepEqual(sums.sort(), [1, 2, 3, 4]);
   const won = await Promise.all([a, b].map(({ presence }) => presence.setNx("seat", "taken", 60)));
   assert.deepEqual(won.sort(), [false, true]);
@@ -130,7 +134,7 @@ test("sockets of a protocol of one's own are in rooms on all nodes", async () =>
 
 test("counters of 64 bits are exact, at each handle that counts", async () => {
   const [here, above] = [a.presence, 2n ** 53n];
-  for (const presence of [here, here.owned(), here.homed(), here.raw(), here.acknowledged(1, 10_000)]) {
+  for (const presence of [here, here.owned(), here.atomic(), here.raw(), here.acknowledged(1, 10_000)]) {
     assert.equal(await presence.incrbyBigInt("exact", above), above);
     assert.equal(await presence.incrbyBigInt("exact", 1n), above + 1n);
     assert.equal(await here.get("exact"), String(above + 1n));

@@ -6,13 +6,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use headcount_cluster::{Key, KeyError, Keyring, NodeId};
+use headcount_cluster::{ClusterKey, KeyError, Keyring, NodeId};
 
 /// How often the file is polled.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Reads the keys.
-pub(super) fn read(file: &str) -> Result<Vec<Key>, String> {
+pub(super) fn read(file: &str) -> Result<Vec<ClusterKey>, String> {
     let bytes = std::fs::read(file).map_err(|error| format!("which cannot be read: {error}"))?;
     let text = super::encoding::decode(&bytes).ok_or("which is neither UTF-8 nor UTF-16 with a byte-order mark")?;
     let lines = (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));

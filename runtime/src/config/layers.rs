@@ -31,6 +31,7 @@ const PROGRAM_VARIABLES: [&str; 3] = ["HEADCOUNT_CONFIG", "HEADCOUNT_LOG", "HEAD
 /// ```
 #[derive(Debug, Clone, Default)]
 #[must_use]
+#[doc(alias = "ConfigLoader")]
 pub struct Layers {
     config: Config,
     sources: BTreeMap<&'static str, Source>,

@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use headcount_cluster::keyring::MAX_KEYS;
 use headcount_cluster::limits::{DEFAULT_GRACE, MAX_PORTS};
-use headcount_cluster::{ClusterConfig, Key, KeyMode, Keyring, NodeId, ports};
+use headcount_cluster::{ClusterConfig, ClusterKey, KeyMode, Keyring, NodeId, ports};
 use headcount_presence::HomeRequires;
 use headcount_presence::limits::{Limits, MAX_VOTERS};
 
@@ -55,7 +55,7 @@ pub struct Config {
     pub cluster: String,
     /// The cluster keys, 1 to 8. A process needs one of them to connect. The first encrypts outgoing traffic, and any
     /// of them can decrypt incoming traffic. Default: none, so any process that can reach this node can connect.
-    pub keys: Vec<Key>,
+    pub keys: Vec<ClusterKey>,
     /// A file with one cluster key per line, instead of [`keys`](Self::keys). The node reloads it when it changes.
     pub keys_file: Option<String>,
     /// How processes without a key are treated while a running cluster adopts its first key. Default
@@ -85,6 +85,7 @@ pub struct Config {
     pub require_join: bool,
     /// The expected number of nodes, at most 500. A node is ready once more than half of them have joined. The value
     /// may differ between nodes while the cluster is being resized. Default 0: no minimum.
+    #[doc(alias = "cluster_size")]
     pub fleet_size: usize,
     /// The directory for persistence. The node uses a subdirectory with its name. Default: none, so data is kept only
     /// in memory.
@@ -195,12 +196,12 @@ impl Config {
     ///
     /// # Errors
     /// [`ConfigError::BadValue`] if the file is unreadable or invalid, or if both `keys` and `keys_file` are set.
-    pub fn keys_in_use(&self) -> Result<Vec<Key>, ConfigError> {
+    pub fn keys_in_use(&self) -> Result<Vec<ClusterKey>, ConfigError> {
         let Some(file) = &self.keys_file else { return Ok(self.keys.clone()) };
         if !self.keys.is_empty() {
             return Err(ConfigError::bad_value("keys_file", "set, while `keys` is set too", "only one of the two"));
         }
-        if file.parse::<Key>().is_ok() {
+        if file.parse::<ClusterKey>().is_ok() {
             return Err(ConfigError::bad_value("keys_file", "a key, which is not shown", "a path; `keys` takes keys"));
         }
         let unusable =
@@ -595,7 +596,7 @@ mod tests {
 
     #[test]
     fn a_key_in_the_place_of_its_file_is_not_shown() {
-        let key = Key::generate().to_base64();
+        let key = ClusterKey::generate().to_base64();
         let error = Config { keys_file: Some(key.clone()), ..Config::default() }.keys_in_use().unwrap_err();
         assert!(!error.to_string().contains(&key), "{error}");
     }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use headcount_cluster::limits::MAX_INCARNATIONS;
-use headcount_cluster::{Key, KeyMode};
+use headcount_cluster::{ClusterKey, KeyMode};
 use headcount_presence::HomeRequires;
 use headcount_presence::limits::LONGEST_MESSAGE_BYTES;
 
@@ -129,7 +129,7 @@ enum Slot {
     OptionalText(fn(&mut Config) -> &mut Option<String>),
     Path(fn(&mut Config) -> &mut Option<PathBuf>),
     /// Cluster keys, which errors never show.
-    Keys(fn(&mut Config) -> &mut Vec<Key>),
+    Keys(fn(&mut Config) -> &mut Vec<ClusterKey>),
     KeyMode(fn(&mut Config) -> &mut KeyMode),
     /// A string that errors never show.
     Secret(fn(&mut Config) -> &mut Option<String>),
@@ -165,7 +165,7 @@ impl Value {
     /// Formats the value for an error message.
     fn shown(&self) -> String {
         match self {
-            Self::Words(text) | Self::Text(text) if text.parse::<Key>().is_ok() => {
+            Self::Words(text) | Self::Text(text) if text.parse::<ClusterKey>().is_ok() => {
                 "a key, which is not shown".to_owned()
             }
             Self::Words(text) | Self::Text(text) => {
@@ -208,7 +208,7 @@ impl Setting {
                 if texts.is_empty() {
                     return Err(hidden("empty"));
                 }
-                let keys: Result<Vec<Key>, _> = texts.iter().map(|text| text.parse()).collect();
+                let keys: Result<Vec<ClusterKey>, _> = texts.iter().map(|text| text.parse()).collect();
                 *place(config) = keys.map_err(|_| hidden("a list with something that is no key"))?;
             }
             Slot::KeyMode(place) => {

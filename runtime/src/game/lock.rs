@@ -20,6 +20,31 @@ const LATE_OUTCOME: Duration = Duration::from_mins(1);
 ///
 /// A node that is paused or partitioned loses its locks after `detection_time` plus three seconds, so check
 /// [`is_held`](Self::is_held) before each step that needs the lock.
+///
+/// # Examples
+/// Only one caller in the cluster holds a lock at a time:
+///
+/// ```
+/// use headcount::{Node, Presence};
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let node = Node::builder("game-1").listen("127.0.0.1:0").start().await?;
+/// node.ready().await?;
+///
+/// let lock = node.lock("season-rollover").await?;
+/// assert!(node.try_lock("season-rollover").await?.is_none());
+/// if lock.is_held() {
+///     node.presence().set("season", 2).await?;
+/// }
+/// drop(lock);
+///
+/// let _next = node.lock("season-rollover").await?;
+/// assert_eq!(node.presence().get("season").await?.unwrap(), "2");
+/// # node.leave().await;
+/// # Ok(())
+/// # }
+/// ```
 #[must_use = "the lock opens when this is dropped"]
 pub struct Lock {
     site: Arc<Site>,

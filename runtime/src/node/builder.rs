@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use headcount_cluster::Key;
+use headcount_cluster::ClusterKey;
 use headcount_presence::HomeRequires;
 
 use crate::config::Config;
@@ -53,7 +53,7 @@ impl NodeBuilder {
 
     /// Sets the cluster keys. A process needs one of them to connect. The first key encrypts outgoing traffic, and any
     /// of them can decrypt incoming traffic.
-    pub fn keys(mut self, keys: impl IntoIterator<Item = Key>) -> Self {
+    pub fn keys(mut self, keys: impl IntoIterator<Item = ClusterKey>) -> Self {
         self.config.keys = keys.into_iter().collect();
         self
     }
@@ -88,6 +88,7 @@ impl NodeBuilder {
 
     /// Sets the expected number of nodes in the cluster. The node is [ready](crate::Node::ready) only once more than
     /// half of them have joined, so a rolling update stops at the first node that cannot reach the others.
+    #[doc(alias = "cluster_size")]
     pub fn fleet_size(mut self, nodes: usize) -> Self {
         self.config.fleet_size = nodes;
         self

@@ -33,7 +33,7 @@ pub use self::outcome::{LeaveReport, NodeError, Ready, SaveError, StopReason};
 pub(crate) use self::tls::Tls;
 use crate::config::Config;
 use crate::game::actors::{Actors, Hosted};
-use crate::game::leaderboard::Ranking;
+use crate::game::leaderboard::Leaderboard;
 use crate::game::lease::Site;
 use crate::game::lock::Lock;
 use crate::game::rooms::{Namespaces, Rooms, RoomsError, Store};
@@ -144,6 +144,7 @@ impl Node {
 
     /// Returns the peers to which this node has a link, sorted by name. A peer that is Up according to gossip may not
     /// be linked yet, or may have lost its link.
+    #[doc(alias = "connected_peers")]
     pub fn linked(&self) -> Vec<Member> {
         let linked = self.shared.read(|state, _| state.linked_peers());
         let members = self.view.members.lock().clone();
@@ -238,8 +239,15 @@ impl Node {
     ///
     /// # Errors
     /// [`Error::WrongType`], and the errors of [`watch`](headcount_presence::Watching::watch).
-    pub async fn ranking(&self, key: impl AsRef<str>) -> Result<Ranking, Error> {
-        Ranking::open(&self.site, key.as_ref()).await
+    #[doc(alias = "ranking")]
+    pub async fn leaderboard(&self, key: impl AsRef<str>) -> Result<Leaderboard, Error> {
+        Leaderboard::open(&self.site, key.as_ref()).await
+    }
+
+    /// The former name of [`leaderboard`](Self::leaderboard).
+    #[doc(hidden)]
+    pub async fn ranking(&self, key: impl AsRef<str>) -> Result<Leaderboard, Error> {
+        self.leaderboard(key).await
     }
 
     /// Acquires a cluster-wide lock, waiting until it is available. The lock is released when it is dropped or when
@@ -275,12 +283,20 @@ impl Node {
 
     /// Returns the nodes that have timed out and may still return. Until they return, or for at most a day, they are
     /// included in the total from which a majority is calculated.
-    pub fn given_up(&self) -> Vec<NodeId> {
+    #[doc(alias = "given_up")]
+    pub fn timed_out(&self) -> Vec<NodeId> {
         self.shared.read(|state, _| state.given_up())
+    }
+
+    /// The former name of [`timed_out`](Self::timed_out).
+    #[doc(hidden)]
+    pub fn given_up(&self) -> Vec<NodeId> {
+        self.timed_out()
     }
 
     /// Returns the nodes with a `data_dir` that stopped without handing over their data and have not returned. Their
     /// files may contain writes that this node lacks. [`forget`](Self::forget) removes a node from this list.
+    #[doc(alias = "absent_persistent_nodes")]
     pub fn absent_disks(&self) -> Vec<NodeId> {
         self.shared.read(|state, _| state.absent_keepers())
     }
@@ -322,6 +338,7 @@ impl Node {
     ///
     /// # Errors
     /// [`SaveError`], no later than the timeout `within`.
+    #[doc(alias("fsync", "flush"))]
     pub async fn save(&self, nodes: usize, within: Duration) -> Result<(), SaveError> {
         let not_saved = |saved, reason| SaveError::NotSaved { wanted: nodes, saved, reason };
         if let (Some(saver), 1) = (&self.saver, nodes) {
@@ -330,7 +347,7 @@ impl Node {
         }
         // Each node replies once it has applied the writes in this node's version vector and synced its file. The
         // vector also covers writes that home nodes made on the caller's behalf.
-        let requests = self.requests().within(within);
+        let requests = self.requests().timeout(within);
         let found = requests.nodes(SAVE).len();
         if found < nodes {
             return Err(SaveError::TooFewDisks { wanted: nodes, found });
@@ -358,7 +375,7 @@ impl Node {
         /// How long one slow node can delay the next attempt on the others.
         const ATTEMPT: Duration = Duration::from_secs(10);
         let vector: Vec<(Origin, u64)> = self.shared.read(|state, _| state.vector()).dots.into_iter().collect();
-        let requests = self.requests().within(ATTEMPT);
+        let requests = self.requests().timeout(ATTEMPT);
         let mut confirmed = Vec::new();
         let mut backoff = crate::game::lease::Backoff::default();
         while confirmed.len() < wanted {

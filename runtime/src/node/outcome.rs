@@ -31,6 +31,7 @@ pub struct LeaveReport {
     pub unconfirmed: Vec<NodeId>,
     /// The number of this node's latest writes that no peer had acknowledged when it announced the leave. A peer that
     /// acknowledged the leave may still have received them.
+    #[doc(alias = "unreplicated_writes")]
     pub unheard_writes: u64,
 }
 

@@ -4,7 +4,7 @@
 //! use them. The backend adds what Redis lacks: ephemeral entries, which are removed with their node or session. They
 //! are recorded under a lease that the node renews. Any live node sweeps the entries of an expired lease, with one
 //! atomic script for each batch. Redis is a single server, so every command is already atomic and
-//! [`homed`](crate::Presence::homed) has no effect. It is also a single point of failure, so every operation has a
+//! [`atomic`](crate::Presence::atomic) has no effect. It is also a single point of failure, so every operation has a
 //! timeout.
 //!
 //! # Layout
@@ -38,7 +38,7 @@ mod scripts;
 mod server_checks;
 mod transport;
 
-pub use self::import::{Import, ImportError, ImportReport, Refusal, Refused};
+pub use self::import::{Import, ImportError, ImportRefusal, ImportRefusedKeys, ImportReport};
 pub use self::members::{RedisMember, RedisMemberEvent, RedisMembers};
 pub use self::node::{RedisNode, RedisNodeBuilder, RedisStats};
 pub use self::options::{RedisBuilder, RedisClients};

@@ -32,7 +32,7 @@ use crate::Presence;
 /// runtime on which it was connected.
 ///
 /// It differs from a cluster node in four ways: [`acknowledged`](Presence::acknowledged) accepts only [`Ack::Local`],
-/// because there are no peers; list elements cannot be ephemeral; [`homed`](Presence::homed) has no effect; and
+/// because there are no peers; list elements cannot be ephemeral; [`atomic`](Presence::atomic) has no effect; and
 /// [`Tracking`](crate::Tracking) and [`Watching`](crate::Watching) are not implemented.
 ///
 /// Dropping the last clone looks like a crash to other nodes: this node's ephemeral entries remain until its lease

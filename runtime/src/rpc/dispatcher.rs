@@ -295,6 +295,7 @@ impl Drop for Asking {
 
 /// A guard that keeps a name served on this node until it is dropped. Requests that arrived earlier are still answered.
 #[must_use = "the name is served until this is dropped"]
+#[doc(alias = "HandlerGuard")]
 pub struct Serving {
     pub(super) exchange: Arc<Exchange>,
     pub(super) name: Box<str>,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use headcount_cluster::NodeId;
 
-/// The reason why a request failed. Use [`may_have_been_carried_out`](Self::may_have_been_carried_out) to decide
+/// The reason why a request failed. Use [`may_have_been_executed`](Self::may_have_been_executed) to decide
 /// whether it is safe to retry.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -82,6 +82,7 @@ pub enum RequestError {
     Closed,
     /// The request timed out.
     #[error("{node} did not reply within {within:?}; it may carry the request out yet")]
+    #[doc(alias = "Timeout")]
     DeadlineOver {
         /// The node.
         node: NodeId,
@@ -138,7 +139,8 @@ pub enum RequestError {
 
 impl RequestError {
     /// Whether a handler may have run, or may still run. If false, a retry cannot execute the request twice.
-    pub fn may_have_been_carried_out(&self) -> bool {
+    #[doc(alias = "may_have_been_carried_out")]
+    pub fn may_have_been_executed(&self) -> bool {
         match self {
             Self::UnknownNode { .. }
             | Self::NotServed { .. }
@@ -157,6 +159,12 @@ impl RequestError {
             | Self::ReplyTooLarge { .. }
             | Self::ReplyNotUnderstood { .. } => true,
         }
+    }
+
+    /// The former name of [`may_have_been_executed`](Self::may_have_been_executed).
+    #[doc(hidden)]
+    pub fn may_have_been_carried_out(&self) -> bool {
+        self.may_have_been_executed()
     }
 }
 

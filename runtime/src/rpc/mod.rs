@@ -47,7 +47,7 @@ pub(crate) use self::incoming::{Incoming, Owed};
 pub use self::replies::Replies;
 use self::transport::To;
 
-/// The default reply timeout. See [`Requests::within`].
+/// The default reply timeout. See [`Requests::timeout`].
 const WITHIN: Duration = Duration::from_secs(5);
 
 /// A handle for sending and serving requests between nodes. Clones are cheap and can be used from any thread.
@@ -82,6 +82,7 @@ const WITHIN: Duration = Duration::from_secs(5);
 /// `untagged` are not supported. Write `&4_u64` where a `u64` is expected, because `&4` is an `i32`. Most mismatches
 /// result in [`RequestError::NotUnderstood`]. A handler that can fail should reply with a `Result`.
 #[derive(Debug, Clone)]
+#[doc(alias = "rpc")]
 pub struct Requests {
     exchange: Arc<Exchange>,
     within: Duration,
@@ -90,6 +91,7 @@ pub struct Requests {
 /// A request, as passed to its handler.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "Request")]
 pub struct Asked<T> {
     /// The request's value.
     pub value: T,
@@ -106,8 +108,16 @@ impl Requests {
 
     /// Returns a handle with a different reply timeout. The default is 5 seconds.
     #[must_use]
+    #[doc(alias = "within")]
+    pub fn timeout(&self, timeout: Duration) -> Self {
+        Self { within: timeout, ..self.clone() }
+    }
+
+    /// The former name of [`timeout`](Self::timeout).
+    #[doc(hidden)]
+    #[must_use]
     pub fn within(&self, deadline: Duration) -> Self {
-        Self { within: deadline, ..self.clone() }
+        self.timeout(deadline)
     }
 
     /// Returns the nodes that serve `name`, sorted by node name. This node is included if it serves `name`.

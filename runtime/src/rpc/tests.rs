@@ -25,7 +25,7 @@ async fn messages_and_requests_of_a_node_are_received_in_one_order() {
         owed.give(value);
     });
     let _serving = b.requests().exchange.serve("log", receiver).await.unwrap();
-    let requests = a.requests().within(DEADLINE);
+    let requests = a.requests().timeout(DEADLINE);
     let others = requests.exchange.others("log");
     assert_eq!(others, [b.me().node]);
     let mut open = Vec::new();

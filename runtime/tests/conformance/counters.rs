@@ -1,4 +1,4 @@
-//! `incr`, `decr`, `incrby`, `hincrby`, `hincrbyex`, and counting through `homed()`.
+//! `incr`, `decr`, `incrby`, `hincrby`, `hincrbyex`, and counting through `atomic()`.
 
 use std::collections::BTreeSet;
 
@@ -56,7 +56,7 @@ async fn what_is_no_integer_is_not_counted<B: Backend>() {
         stage.any().set("n", text).await.unwrap();
         stage.any().hset("h", "f", text).await.unwrap();
         assert_eq!(stage.any().incr("n").await, Err(Error::NotAnInteger), "{text:?}");
-        assert_eq!(stage.any().homed().incrby("n", 1).await, Err(Error::NotAnInteger), "{text:?}");
+        assert_eq!(stage.any().atomic().incrby("n", 1).await, Err(Error::NotAnInteger), "{text:?}");
         assert_eq!(stage.any().hincrby("h", "f", 1).await, Err(Error::HashValueNotAnInteger), "{text:?}");
         assert_eq!(stage.any().hincrbyex("h", "f", 1, 100).await, Err(Error::HashValueNotAnInteger), "{text:?}");
         assert_eq!(stage.any().get("n").await.unwrap().unwrap(), text);
@@ -71,7 +71,7 @@ async fn a_sum_that_does_not_fit_is_refused_and_changes_nothing<B: Backend>() {
         stage.any().hset("h", "f", start.to_string()).await.unwrap();
         for by in [over, start] {
             assert_eq!(stage.any().incrby("n", by).await, Err(Error::Overflow), "{start} {by}");
-            assert_eq!(stage.any().homed().incrby("n", by).await, Err(Error::Overflow), "{start} {by}");
+            assert_eq!(stage.any().atomic().incrby("n", by).await, Err(Error::Overflow), "{start} {by}");
             assert_eq!(stage.any().hincrby("h", "f", by).await, Err(Error::Overflow), "{start} {by}");
             assert_eq!(stage.any().hincrbyex("h", "f", by, 9).await, Err(Error::Overflow), "{start} {by}");
         }
@@ -123,16 +123,16 @@ async fn all_that_is_counted_at_once_counts<B: Backend>() {
 
 async fn counting_through_homed_gives_no_number_twice<B: Backend>() {
     let stage = Stage::<B>::start().await;
-    let sums = count_at_once(stage.backend.nodes().iter().map(Presence::homed)).await;
+    let sums = count_at_once(stage.backend.nodes().iter().map(Presence::atomic)).await;
     let total = sums.len() as i64;
     assert_eq!(sums.into_iter().collect::<BTreeSet<_>>(), (1..=total).collect());
-    let before = stage.any().homed().incr("n").await.unwrap();
+    let before = stage.any().atomic().incr("n").await.unwrap();
     assert_eq!(before, total + 1);
-    let own = stage.any().owned().homed();
+    let own = stage.any().owned().atomic();
     match B::DIFFERS.homed {
         Homed::Counts => assert_eq!(own.incr("n").await, Err(Error::HomedOwned), "at the home it could not be told"),
         Homed::Nothing | Homed::NothingAsRedisIsOne => {}
     }
-    assert_eq!(stage.any().homed().hincrbyex("x", "f", 2, 100).await, Ok(2));
-    assert_eq!(stage.any().homed().decr("n").await.unwrap(), stage.any().incrby("n", 0).await.unwrap());
+    assert_eq!(stage.any().atomic().hincrbyex("x", "f", 2, 100).await, Ok(2));
+    assert_eq!(stage.any().atomic().decr("n").await.unwrap(), stage.any().incrby("n", 0).await.unwrap());
 }

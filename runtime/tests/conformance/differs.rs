@@ -29,7 +29,7 @@ answers! {
     Exchanges { Unique => "atomic", AtHome => "atomic, on the key's home node" }
     /// How a pop waits.
     Waits { InPlace => "yes", AtHomes => "on the keys' home nodes", OnConnections => "yes, one connection each" }
-    /// What `homed()` changes.
+    /// What `atomic()` changes.
     Homed { Nothing => "no effect", Counts => "makes counters atomic", NothingAsRedisIsOne => "no effect: already atomic" }
     /// Who can be waited for.
     Acknowledges { Nobody => "no replicas to wait for", Peers => "all levels", OnlyItself => "only `Ack::Local`; other levels are an error" }

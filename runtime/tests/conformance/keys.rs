@@ -87,7 +87,7 @@ async fn a_life_that_is_over_or_beyond_all_clocks_is_no_expiry<B: Backend>() {
     for seconds in [i64::MAX, i64::MIN] {
         let refused = Err(Error::InvalidExpiry { command: "hincrbyex" });
         assert_eq!(stage.any().hincrbyex("h", "f", 1, seconds).await, refused);
-        assert_eq!(stage.any().homed().hincrbyex("h", "f", 1, seconds).await, refused);
+        assert_eq!(stage.any().atomic().hincrbyex("h", "f", 1, seconds).await, refused);
         assert_eq!(stage.any().exists("h").await, Ok(0));
     }
 }

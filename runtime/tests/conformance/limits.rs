@@ -187,7 +187,7 @@ async fn over_the_cap_of_memory_nothing_is_added_and_all_else_goes_on<B: Backend
     full(stage.any().rpush("l", "c").await.map(drop));
     full(stage.any().incr("n").await.map(drop));
     full(stage.any().set_nx("n", "v").await.map(drop));
-    full(stage.any().homed().incr("n").await.map(drop));
+    full(stage.any().atomic().incr("n").await.map(drop));
     assert_eq!(stage.any().get("k").await, Ok(some("v")));
     assert_eq!(stage.any().lpop("l").await, Ok(some("a")));
     assert_eq!(stage.any().expire("k", 100).await, Ok(true));

@@ -102,7 +102,7 @@ async fn who_has_left_is_refused<B: Backend>() {
     assert_eq!(left.get("k").await, Err(Error::Closed));
     assert_eq!(left.set("k", "v").await, Err(Error::Closed));
     assert_eq!(left.owned().sadd("s", "a").await, Err(Error::Closed));
-    assert_eq!(left.homed().incr("n").await, Err(Error::Closed));
+    assert_eq!(left.atomic().incr("n").await, Err(Error::Closed));
     assert_eq!(left.lpop("l").await, Err(Error::Closed));
     assert_eq!(left.blpop("l", DEADLINE).await, Err(Error::Closed));
     assert_eq!(left.publish("t", "m").await, Err(Error::Closed));

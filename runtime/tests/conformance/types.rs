@@ -54,7 +54,7 @@ async fn commands_for_strings_refuse_other_types<B: Backend>() {
     refused!(stage, Type::String, key, compare_and_set_ex(key, None, "v", 100));
     for key in ["set", "hash", "list"] {
         assert!(matches!(stage.any().owned().incr(key).await, Err(Error::WrongType { .. })));
-        assert!(matches!(stage.any().homed().incr(key).await, Err(Error::WrongType { .. })));
+        assert!(matches!(stage.any().atomic().incr(key).await, Err(Error::WrongType { .. })));
     }
 }
 

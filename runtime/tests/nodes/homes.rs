@@ -90,7 +90,7 @@ async fn each_job_of_a_queue_is_taken_once_though_a_node_dies_while_all_take() {
 async fn ids_from_a_homed_counter_are_unique() {
     let nodes = three(HomeRequires::Any).await;
     let drawn = nodes.iter().map(|node| {
-        let ids = node.presence().homed();
+        let ids = node.presence().atomic();
         tokio::spawn(async move {
             let mut drawn = Vec::new();
             for _ in 0..200 {
@@ -177,7 +177,7 @@ async fn a_presence_without_a_cluster_is_its_own_home() {
     assert_eq!(presence.set_nx("lock", "you").await, Ok(false));
     assert_eq!(presence.compare_and_set("lock", Some(b"me"), None).await, Ok(true));
     assert_eq!(presence.getset("k", "1").await, Ok(None));
-    assert_eq!(presence.homed().incr("k").await, Ok(2));
+    assert_eq!(presence.atomic().incr("k").await, Ok(2));
     assert_eq!(presence.owned().set_nx("x", "y").await, Err(Error::HomedOwned));
     let waiting = {
         tokio::spawn({

@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::time::Duration;
 
-use headcount::{Config, Emitter, Event, Key, Node, Presence};
+use headcount::{ClusterKey, Config, Emitter, Event, Node, Presence};
 
 const DEADLINE: Duration = Duration::from_mins(1);
 
-fn write(file: &Path, keys: &[&Key]) {
+fn write(file: &Path, keys: &[&ClusterKey]) {
     let lines: Vec<String> = keys.iter().map(|key| key.to_base64()).collect();
     // At once, so that no node reads half of it.
     let other = file.with_extension("new");
@@ -16,7 +16,7 @@ fn write(file: &Path, keys: &[&Key]) {
 }
 
 /// Waits until each node takes a client with this key, or none does.
-async fn until_taken(nodes: &[Node], key: &Key, is_taken: bool) {
+async fn until_taken(nodes: &[Node], key: &ClusterKey, is_taken: bool) {
     for node in nodes {
         let settled = async {
             while Emitter::connect_with_key("headcount", key.clone(), node.me().addr.to_string()).await.is_ok()
@@ -33,7 +33,7 @@ async fn until_taken(nodes: &[Node], key: &Key, is_taken: bool) {
 async fn a_key_is_changed_under_load_and_no_message_is_lost() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("keys");
-    let (old, new) = (Key::generate(), Key::generate());
+    let (old, new) = (ClusterKey::generate(), ClusterKey::generate());
     write(&file, &[&old]);
     let mut nodes: Vec<Node> = Vec::new();
     for name in ["a", "b", "c", "d", "e"] {

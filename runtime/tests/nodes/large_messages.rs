@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use headcount::{Asked, Emitter, Event, Key, Limits, Node, Presence as _, SocketEvent};
+use headcount::{Asked, ClusterKey, Emitter, Event, Limits, Node, Presence as _, SocketEvent};
 
 const DEADLINE: Duration = Duration::from_mins(2);
 
-async fn nodes(key: Option<Key>) -> [Node; 2] {
+async fn nodes(key: Option<ClusterKey>) -> [Node; 2] {
     let first = Node::builder("n0").listen("127.0.0.1:0").keys(key.clone()).start().await.unwrap();
     let seeds = [first.me().addr.to_string()];
     let second = Node::builder("n1").listen("127.0.0.1:0").seeds(seeds).keys(key).start().await.unwrap();
@@ -24,7 +24,7 @@ async fn in_time<T>(what: impl Future<Output = T>) -> T {
 async fn the_longest_message_reaches_other_nodes_and_longer_ones_are_refused() {
     let longest = Limits::default().max_message_bytes;
     let large = Bytes::from((0..longest).map(|n| n as u8).collect::<Vec<_>>());
-    for key in [None, Some(Key::generate())] {
+    for key in [None, Some(ClusterKey::generate())] {
         let [a, b] = nodes(key).await;
         let topic = "t".repeat(Limits::default().max_topic_bytes);
         let mut heard = b.presence().subscribe(&topic).await.unwrap();
@@ -42,7 +42,7 @@ async fn the_longest_request_and_its_reply_travel_beside_small_ones() {
     let _serving = b.requests().serve_bytes("echo", async |asked: Asked<Bytes>| asked.value).await.unwrap();
     let _small = b.requests().serve_bytes("small", async |asked: Asked<Bytes>| asked.value).await.unwrap();
     let large = Bytes::from(vec![7; Limits::default().max_message_bytes]);
-    let requests = a.requests().within(DEADLINE);
+    let requests = a.requests().timeout(DEADLINE);
     let echo = requests.ask_bytes("n1", "echo", large.clone());
     let small = async {
         for _ in 0..100 {
@@ -59,7 +59,7 @@ async fn the_longest_packet_reaches_sockets_from_any_node_and_from_an_emitter() 
     let mut alice = b.rooms("/").await.unwrap().connect("alice", "").await.unwrap();
     let large = Bytes::from(vec![7; Limits::default().max_message_bytes]);
     let rooms = a.rooms("/").await.unwrap();
-    let emitter = Emitter::connect([a.me().addr.to_string()]).await.unwrap().within(DEADLINE);
+    let emitter = Emitter::connect([a.me().addr.to_string()]).await.unwrap().timeout(DEADLINE);
     in_time(async {
         while rooms.sockets("alice").await.unwrap().is_empty() {
             tokio::task::yield_now().await;

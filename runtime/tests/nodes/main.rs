@@ -4,6 +4,7 @@
 
 mod acknowledgement;
 mod files;
+mod former_names;
 mod homes;
 mod keys;
 mod large_join;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use headcount::{Bytes, Error, Import, ImportReport, Limits, LocalPresence, Presence, Refusal, Ttl, Type};
+use headcount::{Bytes, Error, Import, ImportRefusal, ImportReport, Limits, LocalPresence, Presence, Ttl, Type};
 
 use crate::server::Server;
 
@@ -129,16 +129,16 @@ async fn what_cannot_be_taken_is_counted_by_its_reason_and_the_rest_is_taken() {
     let into = LocalPresence::new();
     let report = run(&import(&server), &into).await;
     assert_eq!(dry, report, "a dry run tells what a run into an empty presence does");
-    let refused: Vec<(&Refusal, u64)> =
+    let refused: Vec<(&ImportRefusal, u64)> =
         report.refused.iter().map(|(reason, refused)| (reason, refused.count)).collect();
-    let of = |kind: &str| Refusal::ForeignType(kind.to_owned());
+    let of = |kind: &str| ImportRefusal::ForeignType(kind.to_owned());
     assert_eq!(
         refused,
         [
             (&of("stream"), 1),
             (&of("zset"), 1),
-            (&Refusal::Limit("max_key_bytes"), 1),
-            (&Refusal::Limit("max_value_bytes"), 3)
+            (&ImportRefusal::Limit("max_key_bytes"), 1),
+            (&ImportRefusal::Limit("max_value_bytes"), 3)
         ]
     );
     assert_eq!(report.refused[&of("zset")].examples, ["ranks"]);
@@ -154,7 +154,7 @@ async fn sorted_sets_of_whole_numbers_become_hashes_when_they_are_asked_for() {
     }
     let into = LocalPresence::new();
     let report = run(&import(&server).sorted_sets(true), &into).await;
-    assert_eq!((report.copied(), report.refused[&Refusal::Fractions].count), (1, 2));
+    assert_eq!((report.copied(), report.refused[&ImportRefusal::Fractions].count), (1, 2));
     assert_eq!(into.hget("wins", "ann").await.unwrap().unwrap(), "-3");
     assert_eq!(into.hget("wins", "bob").await.unwrap().unwrap(), "100000000000000000");
 }
@@ -210,7 +210,7 @@ async fn what_the_presence_has_under_a_key_is_not_overwritten_unless_that_is_ask
     into.sadd("other type", "ours").await.unwrap();
     into.set("type other", "ours").await.unwrap();
     let refused = run(&import(&server), &into).await;
-    assert_eq!((refused.refused[&Refusal::Occupied].count, refused.copied()), (6, 0));
+    assert_eq!((refused.refused[&ImportRefusal::Occupied].count, refused.copied()), (6, 0));
     assert_eq!(into.get("string").await.unwrap().unwrap(), "ours");
     assert_eq!(into.hgetall("hash").await.unwrap(), [("f".into(), "ours".into())]);
     let replaced = run(&import(&server).replace(true), &into).await;
@@ -323,5 +323,5 @@ async fn a_hash_whose_fields_expire_one_by_one_is_refused_and_others_are_copied(
     server.other(&["HEXPIRE", "passing", "1000", "FIELDS", "1", "b"]).await;
     let report = run(&import(&server), &LocalPresence::new()).await;
     assert_eq!((report.copied(), report.refused()), (1, 1));
-    assert_eq!(report.refused[&Refusal::ExpiringFields].examples, ["passing"]);
+    assert_eq!(report.refused[&ImportRefusal::ExpiringFields].examples, ["passing"]);
 }

@@ -44,7 +44,7 @@ async fn who_asked_a_node_that_died_or_left_hears_it_before_the_deadline() {
     for node in [&leaver, &killed] {
         serving.push(node.requests().serve("never", async |_: Asked<u64>| std::future::pending::<u64>().await).await);
     }
-    let requests = asker.requests().within(Duration::from_hours(1));
+    let requests = asker.requests().timeout(Duration::from_hours(1));
     let mut replies = requests.ask_all::<u64>("never", &1_u64).unwrap();
     assert_eq!(replies.expected(), 2);
     leaver.leave().await.unwrap();

@@ -13,7 +13,7 @@ use crate::nodes::{LONG, all, name, nodes, until};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_cannot_be_asked_is_an_error_at_once_and_nothing_is_carried_out() {
     let [a, b] = nodes(Limits::default()).await;
-    let requests = a.requests().within(LONG);
+    let requests = a.requests().timeout(LONG);
     let _serving = b.requests().serve("served", async |_: Asked<()>| ()).await.unwrap();
 
     let not_served = RequestError::NotServed { node: name("n1"), name: "other".into() };
@@ -24,7 +24,7 @@ async fn a_node_that_cannot_be_asked_is_an_error_at_once_and_nothing_is_carried_
     let unknown = |node: &str| RequestError::UnknownNode { node: node.into() };
     assert_eq!(requests.ask::<()>("n7", "served", &()).await, Err(unknown("n7")));
     assert_eq!(requests.ask::<()>("no name", "served", &()).await, Err(unknown("no name")));
-    assert!(!itself.may_have_been_carried_out() && !unknown("n7").may_have_been_carried_out());
+    assert!(!itself.may_have_been_executed() && !unknown("n7").may_have_been_executed());
 
     let replies = requests.ask_each::<()>(["n0", "n1", "n7"].map(name), "served", &()).unwrap();
     assert_eq!(replies.expected(), 3);
@@ -62,9 +62,9 @@ async fn a_handler_that_panics_costs_only_its_own_request() {
     };
     let _serving = b.requests().serve("careful", before).await.unwrap();
     for (value, fails) in [(0, false), (1, true), (2, true), (3, false)] {
-        let reply = a.requests().within(LONG).ask::<u32>("n1", "careful", &value).await;
+        let reply = a.requests().timeout(LONG).ask::<u32>("n1", "careful", &value).await;
         let failed = RequestError::HandlerFailed { node: name("n1") };
-        assert!(failed.may_have_been_carried_out());
+        assert!(failed.may_have_been_executed());
         assert_eq!(reply, if fails { Err(failed) } else { Ok(value) });
     }
 }
@@ -79,10 +79,10 @@ async fn what_is_too_large_is_refused_on_both_ways() {
     let ask = async |bytes: usize| a.requests().ask_bytes("n1", "zeros", vec![0; bytes]).await;
     assert_eq!(ask(999).await.unwrap().len(), 1_000);
     let too_large = RequestError::TooLarge { bytes: 1_001, limit: 1_000 };
-    assert!(!too_large.may_have_been_carried_out() && too_large.to_string().contains("max_message_bytes"));
+    assert!(!too_large.may_have_been_executed() && too_large.to_string().contains("max_message_bytes"));
     assert_eq!(ask(1_001).await, Err(too_large));
     let reply = RequestError::ReplyTooLarge { node: name("n1"), bytes: 1_001, limit: 1_000 };
-    assert!(reply.may_have_been_carried_out());
+    assert!(reply.may_have_been_executed());
     assert_eq!(ask(1_000).await, Err(reply));
 }
 
@@ -98,12 +98,12 @@ async fn a_value_of_another_type_is_an_error_on_both_ways() {
     let [a, b] = nodes(Limits::default()).await;
     let _serving = b.requests().serve("length", async |asked: Asked<String>| asked.value.len()).await.unwrap();
     let refused = a.requests().ask::<usize>("n1", "length", &(1_u8, "x")).await.unwrap_err();
-    assert!(matches!(refused, RequestError::NotUnderstood { .. }) && !refused.may_have_been_carried_out(), "{refused}");
+    assert!(matches!(refused, RequestError::NotUnderstood { .. }) && !refused.may_have_been_executed(), "{refused}");
     let refused = b.requests().ask::<usize>("n1", "length", &4).await.unwrap_err();
     assert!(matches!(refused, RequestError::NotUnderstood { .. }), "{refused}");
     let refused = a.requests().ask::<(usize, u8)>("n1", "length", "x").await.unwrap_err();
     assert!(matches!(refused, RequestError::ReplyNotUnderstood { .. }), "{refused}");
-    assert!(refused.may_have_been_carried_out());
+    assert!(refused.may_have_been_executed());
     let flat = Flat { inner: [("x".to_owned(), 1)].into() };
     let refused = a.requests().ask::<usize>("n1", "length", &flat).await.unwrap_err();
     assert!(matches!(refused, RequestError::Unencodable { .. }), "{refused}");
@@ -121,17 +121,17 @@ async fn as_many_requests_are_open_and_handled_as_the_caps_allow() {
     };
     let _slow = b.requests().serve("slow", wait).await.unwrap();
     let _quick = b.requests().serve("quick", async |_: Asked<()>| ()).await.unwrap();
-    let requests = a.requests().within(LONG);
+    let requests = a.requests().timeout(LONG);
 
     let three: Vec<_> = (0..3).map(|_| requests.ask_all::<()>("slow", &()).unwrap()).collect();
     let busy = RequestError::Busy { node: name("n1"), name: "slow".into(), limit: 3 };
-    assert!(!busy.may_have_been_carried_out());
+    assert!(!busy.may_have_been_executed());
     assert_eq!(requests.ask::<()>("n1", "slow", &()).await, Err(busy));
     assert_eq!(requests.ask::<()>("n1", "quick", &()).await, Ok(()), "a full name holds up no other");
 
     let fourth = requests.ask_all::<()>("quick", &()).unwrap();
     let too_many = RequestError::TooManyOpen { limit: 4 };
-    assert!(!too_many.may_have_been_carried_out());
+    assert!(!too_many.may_have_been_executed());
     // The fourth may have been replied to already; then there is room for one that is.
     let mut more = Vec::new();
     let refused = loop {
@@ -155,7 +155,7 @@ async fn as_many_requests_are_open_and_handled_as_the_caps_allow() {
 async fn a_node_that_has_left_asks_and_serves_nothing() {
     let [a, b] = nodes(Limits::default()).await;
     let _serving = a.requests().serve("here", async |_: Asked<()>| std::future::pending::<()>().await).await.unwrap();
-    let requests = a.requests().within(Duration::from_hours(1));
+    let requests = a.requests().timeout(Duration::from_hours(1));
     let mut own = requests.ask_all::<()>("here", &()).unwrap();
     assert!(own.recv().now_or_never().is_none());
     a.leave().await;

@@ -22,13 +22,13 @@ async fn a_node_that_dies_ends_the_wait_for_it_and_is_named() {
         b.requests().serve("size", async |_: Asked<()>| ()).await.unwrap(),
         c.requests().serve("size", never).await.unwrap(),
     ];
-    let mut replies = a.requests().within(Duration::from_hours(1)).ask_all::<()>("size", &()).unwrap();
+    let mut replies = a.requests().timeout(Duration::from_hours(1)).ask_all::<()>("size", &()).unwrap();
     assert_eq!(replies.expected(), 2);
     assert_eq!(replies.recv().await, Some((name("n1"), Ok(()))));
     until("c handles it", || asked.load(Ordering::SeqCst) == 1).await;
     c.kill();
     let lost = RequestError::Lost { node: name("n2") };
-    assert!(lost.may_have_been_carried_out());
+    assert!(lost.may_have_been_executed());
     let next = tokio::time::timeout(LONG, replies.recv()).await.expect("long before the deadline");
     assert_eq!(next, Some((name("n2"), Err(lost))));
     assert_eq!(replies.recv().await, None);
@@ -51,10 +51,10 @@ async fn at_the_deadline_those_that_have_not_replied_are_named() {
     ];
     let within = Duration::from_millis(300);
     let start = Instant::now();
-    let replies = all(a.requests().within(within).ask_all::<()>("size", &()).unwrap()).await;
+    let replies = all(a.requests().timeout(within).ask_all::<()>("size", &()).unwrap()).await;
     assert!(start.elapsed() >= within);
     let late = RequestError::DeadlineOver { node: name("n2"), within };
-    assert!(late.may_have_been_carried_out());
+    assert!(late.may_have_been_executed());
     assert_eq!(replies, [("n1".to_owned(), Ok(())), ("n2".to_owned(), Err(late))]);
 }
 
@@ -73,10 +73,10 @@ async fn a_request_whose_deadline_is_over_is_not_started_and_the_handler_knows_t
     };
     let _serving = b.requests().serve("left", handler).await.unwrap();
     let requests = a.requests();
-    let left: u64 = requests.within(Duration::from_secs(100)).ask("n1", "left", &false).await.unwrap();
+    let left: u64 = requests.timeout(Duration::from_secs(100)).ask("n1", "left", &false).await.unwrap();
     assert!((90_000..=100_000).contains(&left), "{left}");
     let mut first = requests.ask_all::<u64>("left", &true).unwrap();
-    let second = requests.within(Duration::from_millis(50)).ask::<u64>("n1", "left", &false).await;
+    let second = requests.timeout(Duration::from_millis(50)).ask::<u64>("n1", "left", &false).await;
     assert!(matches!(second, Err(RequestError::DeadlineOver { .. })), "{second:?}");
     first.recv().await.unwrap().1.unwrap();
     requests.ask::<u64>("n1", "left", &false).await.unwrap();
@@ -99,7 +99,7 @@ async fn giving_a_request_up_frees_its_place_and_the_handler_goes_on() {
         }
     };
     let _serving = b.requests().serve("slow", wait).await.unwrap();
-    let requests = a.requests().within(LONG);
+    let requests = a.requests().timeout(LONG);
     for _ in 0..10 {
         drop(requests.ask_all::<()>("slow", &()).unwrap());
         let asking = requests.ask::<()>("n1", "slow", &());

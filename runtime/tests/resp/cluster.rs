@@ -66,7 +66,7 @@ fn clients_and_homed_handles_count_together() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     for round in 0..3 {
         assert_eq!(connect(&nodes[round]).ask("INCR ticket"), format!(":{}", 2 * round + 1));
-        let sum = runtime.block_on(nodes[(round + 1) % 3].presence().homed().incr("ticket"));
+        let sum = runtime.block_on(nodes[(round + 1) % 3].presence().atomic().incr("ticket"));
         assert_eq!(sum, Ok(2 * round as i64 + 2));
     }
 }

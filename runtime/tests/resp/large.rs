@@ -75,7 +75,7 @@ fn a_large_sorted_set_is_a_ranking_and_follows_every_writer() {
         HDEL wins odd -> :1"#,
     );
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    assert_eq!(runtime.block_on(node.ranking("wins")).unwrap().top(1)[0].player, "p000");
+    assert_eq!(runtime.block_on(node.leaderboard("wins")).unwrap().top(1)[0].player, "p000");
     play(&mut client, "PEXPIREAT wins 1 -> :1\nZRANGE wins 0 -1 -> *[]");
 }
 

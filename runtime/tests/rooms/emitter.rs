@@ -22,7 +22,7 @@ fn address(node: &Node) -> String {
 
 async fn emitter<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Emitter {
     let addresses: Vec<String> = nodes.into_iter().map(address).collect();
-    Emitter::connect(addresses).await.unwrap().within(LONG)
+    Emitter::connect(addresses).await.unwrap().timeout(LONG)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -83,7 +83,7 @@ async fn what_a_node_refuses_is_told_in_words_and_was_not_carried_out() {
     ];
     for (error, words) in refused {
         let error = error.unwrap();
-        assert!(error.to_string().contains(words) && !error.may_have_been_carried_out(), "{error}");
+        assert!(error.to_string().contains(words) && !error.may_have_been_executed(), "{error}");
     }
     emitter.all().broadcast("fine").await.unwrap();
 }
@@ -139,7 +139,7 @@ async fn when_its_node_is_killed_it_goes_on_at_another_and_says_what_may_be_lost
     let mut results = futures::stream::iter(calls).buffered(50).enumerate();
     while let Some((n, result)) = results.next().await {
         if let Err(error) = result {
-            assert!(error.may_have_been_carried_out(), "{error}");
+            assert!(error.may_have_been_executed(), "{error}");
             uncertain.insert(n);
         }
         if n == 300 {
@@ -190,9 +190,9 @@ async fn without_a_node_a_call_waits_until_its_deadline_and_was_not_sent() {
     let emitter = emitter([&node]).await;
     node.kill();
     eventually("it has noticed", async || emitter.node().is_none() && !emitter.failed().is_empty()).await;
-    let error = emitter.within(Duration::from_millis(50)).all().broadcast("").await.unwrap_err();
+    let error = emitter.timeout(Duration::from_millis(50)).all().broadcast("").await.unwrap_err();
     assert!(matches!(&error, ClientError::NotSent { tried, .. } if tried.len() == 1), "{error}");
-    assert!(!error.may_have_been_carried_out());
+    assert!(!error.may_have_been_executed());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -387,7 +387,7 @@ async fn run(base: ClusterPresence, session: Rc<RefCell<Option<ClusterPresence>>
         Via::Shared => base,
         Via::Node => base.owned(),
         Via::Session => session.borrow_mut().get_or_insert_with(|| base.session()).clone(),
-        Via::Homed => base.homed(),
+        Via::Homed => base.atomic(),
         Via::Peer => base.acknowledged(Ack::Peers(1), ACKNOWLEDGED_WITHIN),
         Via::Majority => base.acknowledged(Ack::Majority, ACKNOWLEDGED_WITHIN),
         Via::All => base.acknowledged(Ack::All, ACKNOWLEDGED_WITHIN),

@@ -27,7 +27,7 @@ async fn playing(server: Server, longest: Arc<Mutex<Duration>>) -> ServerResult 
         for turn in 0.. {
             let began = Instant::now();
             match turn % 3 {
-                0 => assert_eq!(presence.homed().incr(key("count")).await, Ok(turn / 3 + 1)),
+                0 => assert_eq!(presence.atomic().incr(key("count")).await, Ok(turn / 3 + 1)),
                 1 => assert_eq!(presence.set_nx(key("lock"), "mine").await, Ok(turn == 1)),
                 _ => {
                     presence.rpush(key("list"), turn).await.unwrap();
@@ -43,7 +43,7 @@ async fn playing(server: Server, longest: Arc<Mutex<Duration>>) -> ServerResult 
             let mut replies = requests.ask_all::<()>("slow", &()).unwrap();
             while let Some((node, reply)) = replies.recv().await {
                 // A server ends before its node, and a request may cross that news.
-                assert!(reply.err().is_none_or(|error| !error.may_have_been_carried_out()), "{node}");
+                assert!(reply.err().is_none_or(|error| !error.may_have_been_executed()), "{node}");
             }
         }
     };
@@ -87,7 +87,7 @@ fn calls_and_requests_that_were_begun_before_a_leave_get_their_answers() {
             world.until("both serve", LONG, |world| world.node("b").requests().nodes("slow").len() == 2);
             let node = world.node("b");
             world.on("b", async move |presence| {
-                let homed = presence.homed();
+                let homed = presence.atomic();
                 let counts = join_all((0..20).map(|key| homed.incr(key.to_string())));
                 let mut replies = node.requests().ask_all::<()>("slow", &()).unwrap();
                 let (counts, _) = tokio::join!(biased; counts, node.leave());

@@ -100,7 +100,10 @@ fn a_homed_answer_that_a_majority_has_saved_is_not_given_again_by_any_majority()
                 world.start(caller);
                 // Enough for a new file, so that the power also fails right after one has taken the name.
                 world.on(caller, async |presence| presence.set("large", "x".repeat(40_000)).await).unwrap();
-                assert_eq!(world.on(caller, async |presence| presence.homed().incr("ticket").await), Ok(ticket as i64));
+                assert_eq!(
+                    world.on(caller, async |presence| presence.atomic().incr("ticket").await),
+                    Ok(ticket as i64)
+                );
                 save(world, caller, 2).unwrap();
                 power_off(world);
             }
@@ -114,7 +117,7 @@ fn voters_that_are_back_from_their_files_have_all_to_meet() {
         (config.home_requires, config.voters) = (HomeRequires::Majority, NODES.map(str::to_owned).into());
     });
     simulation.run(|world| {
-        let ticket = |world: &mut World| world.on("n0", async |presence| presence.homed().incr("ticket").await);
+        let ticket = |world: &mut World| world.on("n0", async |presence| presence.atomic().incr("ticket").await);
         world.start_all();
         assert_eq!(ticket(world), Ok(1));
         save(world, "n0", 1).unwrap();

@@ -42,7 +42,7 @@ fn busy_cluster(seed: u64, callers: &'static [&str]) -> Simulation {
         if callers.contains(&server.name()) {
             for key in (0..20).cycle() {
                 // Calls to a failed home may fail.
-                let _ = server.presence().homed().incr(format!("k{key}")).await;
+                let _ = server.presence().atomic().incr(format!("k{key}")).await;
                 sleep(SECOND / 50).await;
             }
         }

@@ -26,7 +26,7 @@ type Results = Vec<(String, Result<u32, RequestError>)>;
 
 /// What a node hears from all, and how long that took.
 fn ask_all(world: &mut World, node: &str) -> (Results, Duration) {
-    let requests = world.node(node).requests().within(secs(30));
+    let requests = world.node(node).requests().timeout(secs(30));
     world.on(node, async move |_| {
         let begin = Instant::now();
         let mut replies = requests.ask_all::<u32>("count", "how often").unwrap();

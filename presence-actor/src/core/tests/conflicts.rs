@@ -141,7 +141,7 @@ const CONFLICTS: &[Conflict] = &[
         ],
     },
     Conflict {
-        pair: "pop / pop, `SET NX` / `SET NX`, `homed()` increments",
+        pair: "pop / pop, `SET NX` / `SET NX`, `atomic()` increments",
         result: "executed one at a time on the key's home node: see [atomic commands](#atomic-commands)",
         cases: &[],
     },

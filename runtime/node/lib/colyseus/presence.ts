@@ -140,12 +140,12 @@ export class HeadcountPresence implements ColyseusPresence {
   }
 
   hincrby(key: string, field: string, by: number): Promise<number> {
-    return this.shared.askNow("hincrby", key, (presence) => presence.homed().countField(key, field, by));
+    return this.shared.askNow("hincrby", key, (presence) => presence.atomic().countField(key, field, by));
   }
 
   hincrbyex(key: string, field: string, by: number, seconds: number): Promise<number> {
     if (isOfRequests(key)) return this.shared.counts.add(key, field, by, seconds);
-    return this.shared.ask(["hincrbyex", key], async (presence) => presence.homed().hincrbyex(key, field, by, seconds));
+    return this.shared.ask(["hincrbyex", key], async (presence) => presence.atomic().hincrbyex(key, field, by, seconds));
   }
 
   hget(key: string, field: string): Promise<string | null> {
@@ -166,11 +166,11 @@ export class HeadcountPresence implements ColyseusPresence {
   }
 
   incr(key: string): Promise<number> {
-    return this.shared.askNow("incr", key, (presence) => presence.homed().count(key, 1));
+    return this.shared.askNow("incr", key, (presence) => presence.atomic().count(key, 1));
   }
 
   decr(key: string): Promise<number> {
-    return this.shared.askNow("decr", key, (presence) => presence.homed().count(key, -1));
+    return this.shared.askNow("decr", key, (presence) => presence.atomic().count(key, -1));
   }
 
   llen(key: string): Promise<number> {

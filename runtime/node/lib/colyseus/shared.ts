@@ -29,7 +29,7 @@ export class Shared {
     this.#isOurs = isOurs;
     this.node = this.#open(node);
     this.topics = new Topics(callbacks, () => this.#data());
-    this.counts = new Counts(async () => (await this.#data()).homed());
+    this.counts = new Counts(async () => (await this.#data()).atomic());
   }
 
   async #open(starting: Promise<Node>): Promise<Node> {

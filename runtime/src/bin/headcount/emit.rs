@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use headcount::config::Layers;
-use headcount::{ConfigError, Emitter, Key};
+use headcount::{ClusterKey, ConfigError, Emitter};
 use serde::de::IgnoredAny;
 
 use crate::args::EmitTask;
@@ -36,7 +36,7 @@ pub(crate) async fn run(task: EmitTask) -> Result<ExitCode, Box<dyn Display>> {
 }
 
 /// The cluster key to encrypt with, read from the same variables as a node's.
-pub(crate) fn key() -> Result<Option<Key>, ConfigError> {
+pub(crate) fn key() -> Result<Option<ClusterKey>, ConfigError> {
     let names = ["HEADCOUNT_KEYS", "HEADCOUNT_KEYS_FILE"];
     let variables = std::env::vars_os().filter(|(name, _)| names.iter().any(|known| name == known));
     Ok(Layers::new().environment(variables)?.finish()?.keys_in_use()?.into_iter().next())

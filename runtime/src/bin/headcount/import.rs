@@ -218,7 +218,7 @@ fn tell(text: &str) {
 
 #[cfg(test)]
 mod tests {
-    use headcount::Refusal;
+    use headcount::ImportRefusal;
 
     use super::*;
 
@@ -227,7 +227,7 @@ mod tests {
         let mut report = ImportReport::default();
         report.copied.insert(Type::Set, 1200);
         report.present = 3;
-        let refused = report.refused.entry(Refusal::ForeignType("zset".into())).or_default();
+        let refused = report.refused.entry(ImportRefusal::ForeignType("zset".into())).or_default();
         (refused.count, refused.examples) = (12, vec!["ranks".into(), "odd key".into()]);
         assert_eq!(
             summary(&report, false),

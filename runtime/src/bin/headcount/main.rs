@@ -33,7 +33,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use clap::Parser as _;
-use headcount::Key;
+use headcount::ClusterKey;
 
 use args::{Arguments, Task};
 use lines::Lines;
@@ -61,7 +61,7 @@ fn main() -> ExitCode {
         Task::Emit(task) => runtime.block_on(emit::run(task)),
         Task::Ask(task) => runtime.block_on(ask::run(task)),
         Task::Keygen => {
-            println!("{}", Key::generate().to_base64());
+            println!("{}", ClusterKey::generate().to_base64());
             Ok(ExitCode::SUCCESS)
         }
         Task::Demo(task) => runtime.block_on(demo::run(&task)),

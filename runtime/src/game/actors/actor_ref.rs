@@ -57,7 +57,7 @@ impl<A: Hosted> ActorRef<A> {
             };
         }
         let json = encode(&message)?;
-        self.ask_through(&door.within(deadline - Instant::now()), name, &json).await
+        self.ask_through(&door.timeout(deadline - Instant::now()), name, &json).await
     }
 
     /// Like [`ask`](Self::ask), for a message given by its registered name and a value that serializes to its JSON.

@@ -21,6 +21,7 @@ use crate::game::lease::Backoff;
 pub(super) type Data = Arc<dyn Any + Send + Sync>;
 
 /// A hosted actor's handle to the cluster, passed to [`Hosted::begin`]. Clones are cheap.
+#[doc(alias = "ActorContext")]
 pub struct Here<A: Hosted>(pub(super) Rc<Place<A>>);
 
 pub(super) struct Place<A: Hosted> {
@@ -104,7 +105,7 @@ impl<A: Hosted> Here<A> {
         self.0.cell.wake();
     }
 
-    /// Awards points on a [leaderboard](crate::Ranking::award), at most once for this actor and player, even across
+    /// Awards points on a [leaderboard](crate::Leaderboard::award), at most once for this actor and player, even across
     /// failovers. Transient errors, such as those during membership changes, are retried.
     pub fn award(&self, ranking: &str, player: &str, points: i64) -> impl Future<Output = Result<i64, Error>> + use<A> {
         // Take a snapshot without the usual delay, so that the next host sees the same winner.

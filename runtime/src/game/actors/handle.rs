@@ -19,6 +19,72 @@ use super::{ActorError, ActorRef, Hosted, Pool, Seat};
 use crate::game::lease::Site;
 
 /// A handle to the actors of one kind on all nodes. Clones are cheap and can be used from any thread.
+///
+/// # Examples
+/// Host a kind of actor, create one, and send it a message:
+///
+/// ```
+/// use actix::{Actor, Context, Handler, Message};
+/// use headcount::Node;
+/// use headcount::actors::{Calls, Here, Hosted};
+/// use serde::{Deserialize, Serialize};
+///
+/// struct Score {
+///     here: Here<Self>,
+///     goals: u32,
+/// }
+///
+/// #[derive(Message, Serialize, Deserialize)]
+/// #[rtype(result = "u32")]
+/// struct Goal;
+///
+/// impl Actor for Score {
+///     type Context = Context<Self>;
+/// }
+///
+/// impl Hosted for Score {
+///     type Saved = u32;
+///     type Event = ();
+///
+///     fn calls(calls: &mut Calls<Self>) {
+///         calls.on::<Goal>("goal");
+///     }
+///
+///     fn begin(here: Here<Self>, saved: Option<u32>) -> Self {
+///         Self { here, goals: saved.unwrap_or(0) }
+///     }
+///
+///     fn save(&self) -> u32 {
+///         self.goals
+///     }
+/// }
+///
+/// impl Handler<Goal> for Score {
+///     type Result = u32;
+///
+///     fn handle(&mut self, _: Goal, _: &mut Context<Self>) -> u32 {
+///         self.goals += 1;
+///         self.here.save(); // after a failover, another host continues from this snapshot
+///         self.goals
+///     }
+/// }
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let node = Node::builder("game-1").listen("127.0.0.1:0").start().await?;
+/// node.ready().await?;
+///
+/// let scores = node.actors::<Score>("score");
+/// let _hosting = scores.host().await?;
+/// scores.create("match-1").await?;
+///
+/// // These calls work on every node, wherever the actor runs.
+/// assert_eq!(scores.get("match-1").ask(Goal).await?, 1);
+/// assert_eq!(scores.get("match-1").ask(Goal).await?, 2);
+/// # node.leave().await;
+/// # Ok(())
+/// # }
+/// ```
 pub struct Actors<A: Hosted> {
     pub(super) door: Door,
     pub(super) cells: Arc<Cells<A>>,
@@ -27,6 +93,7 @@ pub struct Actors<A: Hosted> {
 /// A guard that keeps this node hosting a kind. When it is dropped or the node leaves, the actors move to other hosts.
 #[derive(Debug)]
 #[must_use = "the node hosts until this is dropped"]
+#[doc(alias = "HostGuard")]
 pub struct Hosting {
     _stop: DropGuard,
 }
@@ -34,6 +101,7 @@ pub struct Hosting {
 /// A match in a pool's list.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
+#[doc(alias = "MatchListing")]
 pub struct Listed {
     /// The match's id.
     pub id: String,
@@ -55,8 +123,16 @@ impl<A: Hosted> Actors<A> {
     /// Returns a handle with a different timeout for each call. The default of 15 seconds is long enough for a
     /// failover.
     #[must_use]
+    #[doc(alias = "within")]
+    pub fn timeout(&self, timeout: Duration) -> Self {
+        Self { door: self.door.timeout(timeout), cells: Arc::clone(&self.cells) }
+    }
+
+    /// The former name of [`timeout`](Self::timeout).
+    #[doc(hidden)]
+    #[must_use]
     pub fn within(&self, deadline: Duration) -> Self {
-        Self { door: self.door.within(deadline), cells: Arc::clone(&self.cells) }
+        self.timeout(deadline)
     }
 
     /// Makes this node a host for this kind, so that it runs new actors and takes over those of failed nodes. Waits
@@ -125,7 +201,7 @@ impl<A: Hosted> Actors<A> {
 
 impl<A: Hosted> Clone for Actors<A> {
     fn clone(&self) -> Self {
-        self.within(self.door.within)
+        self.timeout(self.door.within)
     }
 }
 

@@ -12,23 +12,28 @@ use super::{Calls, Here};
 ///
 /// `Actor::started` runs on every host that starts the actor. `ctx.stop()` ends the actor permanently, and `stopping`
 /// and `stopped` run only then, not when it moves.
+#[doc(alias("grain", "virtual_actor"))]
 pub trait Hosted: Actor<Context = Context<Self>> {
     /// The snapshot from which the actor is restored. It is stored as JSON, so a new field needs `#[serde(default)]`.
+    #[doc(alias = "Snapshot")]
     type Saved: Serialize + DeserializeOwned;
 
     /// The type of the events that [`Here::emit`] sends to players and followers, as JSON.
     type Event: Serialize + DeserializeOwned + Send + 'static;
 
     /// How long a seat stays reserved for a player who has disconnected or has not joined yet.
+    #[doc(alias = "reconnect_timeout")]
     const COMEBACK: Duration = Duration::from_secs(10);
 
     /// Registers the messages that callers may send.
     fn calls(calls: &mut Calls<Self>);
 
     /// Constructs the actor on a host. `saved` is its latest snapshot, or `None` if there is none.
+    #[doc(alias("restore", "activate"))]
     fn begin(here: Here<Self>, saved: Option<Self::Saved>) -> Self;
 
     /// Returns a snapshot. The host calls this after [`Here::save`], when seats change, and before the actor moves.
+    #[doc(alias = "snapshot")]
     fn save(&self) -> Self::Saved;
 
     /// Called when a player takes a seat or returns to it. The player receives the events emitted from this point on.

@@ -1,7 +1,7 @@
 //! Hosted actors: `actix` actors that run on one node of the cluster at a time and fail over to another node.
 //!
-//! [`Node::actors`](crate::Node::actors) returns the [`Actors`] handle for a kind. See `docs/actors.md` for a complete
-//! game.
+//! [`Node::actors`](crate::Node::actors) returns the [`Actors`] handle for a kind. That type has a short example, and
+//! `docs/actors.md` has a complete game.
 //!
 //! # Layout
 //! - public API: `hosted`, `context`, `handle`, `actor_ref`, `updates`, `seat`, `error`

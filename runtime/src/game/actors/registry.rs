@@ -18,6 +18,7 @@ use crate::rpc::Owed;
 pub(super) type Serve<A> = fn(Turn<'_, A>, &[u8], Owed);
 
 /// The messages that callers may send to an actor; see [`Hosted::calls`].
+#[doc(alias = "MessageRegistry")]
 pub struct Calls<A: Hosted>(Vec<(&'static str, TypeId, Serve<A>)>);
 
 impl<A: Hosted> Calls<A> {

@@ -37,7 +37,7 @@ impl Door {
         Self { kind, within: WITHIN }
     }
 
-    pub(super) fn within(&self, within: Duration) -> Self {
+    pub(super) fn timeout(&self, within: Duration) -> Self {
         Self { kind: Arc::clone(&self.kind), within: within.min(Duration::from_hours(24 * 365)) }
     }
 
@@ -112,11 +112,11 @@ impl Door {
 
     async fn attempt(&self, id: &str, call: Call<'_>, request: Bytes, deadline: Instant) -> Result<Bytes, ActorError> {
         let host = self.host(id, call, deadline).await?;
-        let requests = Requests::new(&self.kind.site.exchange).within(deadline - Instant::now());
+        let requests = Requests::new(&self.kind.site.exchange).timeout(deadline - Instant::now());
         let reply = requests.ask_bytes(host, &self.kind.served, request).await.map_err(|error| match error {
             RequestError::Closed => Error::Closed.into(),
             RequestError::TooLarge { .. } => ActorError::invalid(error),
-            _ if error.may_have_been_carried_out() => ActorError::unknown(id, error),
+            _ if error.may_have_been_executed() => ActorError::unknown(id, error),
             _ if self.kind.hosts().is_empty() => self.no_host(id),
             _ => not_reached(id, error),
         })?;

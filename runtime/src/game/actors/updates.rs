@@ -62,7 +62,7 @@ impl<E: DeserializeOwned + Send + 'static> Updates<E> {
     pub(super) async fn open(door: &Door, id: &Arc<str>, player: Option<String>) -> Result<Self, ActorError> {
         let subscription = door.kind.site.presence.subscribe(door.kind.key("events", id)).await?;
         let birth = door.find(id).await?.birth;
-        let (door, id) = (door.within(SILENCE), Arc::clone(id));
+        let (door, id) = (door.timeout(SILENCE), Arc::clone(id));
         let reader = Reader {
             is_early: player.is_some(),
             door,

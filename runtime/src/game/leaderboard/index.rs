@@ -16,7 +16,7 @@ use indexset::BTreeSet;
 use parking_lot::Mutex;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::Ranked;
+use super::LeaderboardEntry;
 
 /// Capacity of the watch queue. It must hold all changes that arrive while a large index is being built.
 const QUEUE: usize = 1 << 20;
@@ -132,9 +132,9 @@ impl Order {
         self.0.contains(&entry).then(|| self.0.rank(&entry))
     }
 
-    pub(super) fn stretch(&self, from: usize, count: usize) -> Vec<Ranked> {
+    pub(super) fn stretch(&self, from: usize, count: usize) -> Vec<LeaderboardEntry> {
         let entries = (from..self.len()).take(count).filter_map(|at| self.0.get_index(at));
-        let ranked = |(Reverse(points), player): &Entry| Ranked {
+        let ranked = |(Reverse(points), player): &Entry| LeaderboardEntry {
             place: self.place_of(*points),
             player: String::from_utf8_lossy(player).into_owned(),
             points: *points,

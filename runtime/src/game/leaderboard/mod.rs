@@ -21,26 +21,53 @@ use crate::game::lease::{Site, at_once};
 ///
 /// Fields whose values are not integers are ignored. Clones are cheap. The node maintains the sorted index until the
 /// last clone is dropped.
+///
+/// # Examples
+/// Award points once for each match, and read the ranks:
+///
+/// ```
+/// use headcount::Node;
+///
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let node = Node::builder("game-1").listen("127.0.0.1:0").start().await?;
+/// node.ready().await?;
+///
+/// let wins = node.leaderboard("wins").await?;
+/// wins.award("alice", "match-1", 3).await?;
+/// wins.award("bob", "match-2", 5).await?;
+/// assert_eq!(wins.award("bob", "match-2", 5).await?, 5, "a retry adds nothing");
+///
+/// assert_eq!(wins.top(1)[0].player, "bob");
+/// assert_eq!(wins.place("alice").map(|alice| alice.place), Some(2));
+/// # node.leave().await;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone)]
-pub struct Ranking {
+#[doc(alias("Ranking", "sorted_set"))]
+pub struct Leaderboard {
     site: Arc<Site>,
     key: Arc<str>,
     follower: Arc<OnceCell<Follower>>,
 }
 
-/// A player in a [`Ranking`].
+/// A player in a [`Leaderboard`].
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
 #[non_exhaustive]
-pub struct Ranked {
+#[doc(alias = "Ranked")]
+pub struct LeaderboardEntry {
     /// The rank, starting at 1. Players with equal points share a rank and are listed by name.
+    #[doc(alias = "rank")]
     pub place: usize,
     /// The player's name, which is the hash field.
     pub player: String,
     /// The player's score, which is the field's value.
+    #[doc(alias = "score")]
     pub points: i64,
 }
 
-impl Ranking {
+impl Leaderboard {
     pub(crate) async fn open(site: &Arc<Site>, key: &str) -> Result<Self, Error> {
         at_once(site.presence.hlen(key))?;
         let follower = site.part(key, OnceCell::new);
@@ -49,20 +76,21 @@ impl Ranking {
     }
 
     /// Returns up to `count` players with the most points, highest first.
-    pub fn top(&self, count: usize) -> Vec<Ranked> {
+    pub fn top(&self, count: usize) -> Vec<LeaderboardEntry> {
         self.read(|order| order.stretch(0, count))
     }
 
     /// Returns a player's rank and points, or `None` if the player is not on the leaderboard.
-    pub fn place(&self, player: &str) -> Option<Ranked> {
+    #[doc(alias = "rank")]
+    pub fn place(&self, player: &str) -> Option<LeaderboardEntry> {
         self.read(|order| {
             let points = self.points(player)?;
-            Some(Ranked { place: order.place_of(points), player: player.to_owned(), points })
+            Some(LeaderboardEntry { place: order.place_of(points), player: player.to_owned(), points })
         })
     }
 
     /// Returns a player and up to `count` neighbours on each side. Empty if the player is not on the leaderboard.
-    pub fn around(&self, player: &str, count: usize) -> Vec<Ranked> {
+    pub fn around(&self, player: &str, count: usize) -> Vec<LeaderboardEntry> {
         let around = |order: &Order| {
             let at = order.position_of(self.points(player)?, Bytes::copy_from_slice(player.as_bytes()))?;
             Some(order.stretch(at.saturating_sub(count), count.saturating_add(at.min(count) + 1)))
@@ -105,8 +133,8 @@ impl Ranking {
     }
 }
 
-impl fmt::Debug for Ranking {
+impl fmt::Debug for Leaderboard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Ranking").field("key", &self.key).finish_non_exhaustive()
+        f.debug_struct("Leaderboard").field("key", &self.key).finish_non_exhaustive()
     }
 }

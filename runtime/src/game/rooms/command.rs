@@ -56,7 +56,7 @@ impl Done {
                 // The node has just closed the namespace, so it has no selected sockets.
                 Err(RequestError::NotServed { .. }) => {}
                 Ok(Err(error)) => self.fail(&error, true),
-                Err(error) => self.fail(&error, error.may_have_been_carried_out()),
+                Err(error) => self.fail(&error, error.may_have_been_executed()),
             }
         }
         self

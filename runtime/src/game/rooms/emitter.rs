@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use headcount_cluster::Key;
+use headcount_cluster::ClusterKey;
 use serde::de::DeserializeOwned;
 
 use super::command::Order;
@@ -14,7 +14,7 @@ use super::{Names, Selection, SocketInfo};
 use crate::rpc::client::{Caller, ClientError, Then};
 use crate::rpc::envelope;
 
-/// The default timeout of a call. See [`Emitter::within`].
+/// The default timeout of a call. See [`Emitter::timeout`].
 const WITHIN: Duration = Duration::from_secs(5);
 
 /// Sends packets to sockets from a process that is not a node, such as a web backend, a job or a script. It has one
@@ -45,7 +45,7 @@ const WITHIN: Duration = Duration::from_secs(5);
 ///
 /// If the node fails, calls wait until the emitter has connected to another node or they time out. A call that the
 /// failed node may have received returns an error, because its outcome is unknown. Use
-/// [`ClientError::may_have_been_carried_out`] to distinguish it from a call that is safe to retry.
+/// [`ClientError::may_have_been_executed`] to distinguish it from a call that is safe to retry.
 #[derive(Clone)]
 pub struct Emitter {
     caller: Arc<Caller>,
@@ -89,11 +89,11 @@ impl Emitter {
     ///
     /// # Panics
     /// If called outside a tokio runtime.
-    pub async fn connect_with_key(cluster: &str, key: Key, nodes: impl Names) -> Result<Self, ClientError> {
+    pub async fn connect_with_key(cluster: &str, key: ClusterKey, nodes: impl Names) -> Result<Self, ClientError> {
         Self::connect_by(cluster, Some(key), nodes).await
     }
 
-    async fn connect_by(cluster: &str, key: Option<Key>, nodes: impl Names) -> Result<Self, ClientError> {
+    async fn connect_by(cluster: &str, key: Option<ClusterKey>, nodes: impl Names) -> Result<Self, ClientError> {
         let caller = Caller::connect(cluster, key, nodes.names(), Then::GoOn).await?;
         Ok(Self { caller: Arc::new(caller), namespace: "/".into(), within: WITHIN })
     }
@@ -106,8 +106,16 @@ impl Emitter {
 
     /// Returns an emitter with a different timeout for each call. The default is 5 seconds.
     #[must_use]
+    #[doc(alias = "within")]
+    pub fn timeout(&self, timeout: Duration) -> Self {
+        Self { within: timeout, ..self.clone() }
+    }
+
+    /// The former name of [`timeout`](Self::timeout).
+    #[doc(hidden)]
+    #[must_use]
     pub fn within(&self, deadline: Duration) -> Self {
-        Self { within: deadline, ..self.clone() }
+        self.timeout(deadline)
     }
 
     /// Selects all sockets in the namespace.

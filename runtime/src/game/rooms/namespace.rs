@@ -206,7 +206,7 @@ impl Namespace {
         }
         let round = self.rounds.begin(|round| {
             let order = envelope::seal(&Order::Ask { choice: choice.clone(), from, round });
-            self.requests().within(within).ask_bytes_of(to, &self.topic, [&order[..], packet].concat().into())
+            self.requests().timeout(within).ask_bytes_of(to, &self.topic, [&order[..], packet].concat().into())
         })?;
         let mut acks = Acks { _namespace: Arc::clone(self), expected: self.ids_here(&choice).len(), round };
         if !is_local {

@@ -86,7 +86,7 @@ impl Relay {
         let topic = topic_of(&namespace);
         let directory = self.directory(&namespace);
         let to = directory.recipients(choice, self.requests.nodes(&topic)).map_err(Failure::refused)?;
-        let requests = self.requests.within(within);
+        let requests = self.requests.timeout(within);
         let of_rooms = requests.ask_bytes_of(to, &topic, order_and_packet.clone()).map_err(Failure::refused)?;
         let topic = Self::for_socketio(&namespace);
         let to = To::Nodes(self.requests.nodes(&topic));
@@ -111,7 +111,7 @@ impl Relay {
             Ok(opened) => opened,
             Err(error) => return ready(Err(Failure::refused(error))).boxed(),
         };
-        let requests = self.requests.within(within);
+        let requests = self.requests.timeout(within);
         let mut nodes = requests.nodes(&name);
         nodes.sort_by_key(|node| *node != self.me);
         let mut nodes = nodes.into_iter();
@@ -126,7 +126,7 @@ impl Relay {
                 };
                 match replied {
                     Ok(_) => return Ok(envelope::seal(&true).into()),
-                    Err(error) if error.may_have_been_carried_out() => {
+                    Err(error) if error.may_have_been_executed() => {
                         return Err(Failure::Unconfirmed { reason: error.to_string() });
                     }
                     Err(_) => asked = nodes.next().map(&ask),

@@ -105,7 +105,7 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
         order: &Order,
         known: &mut impl Extend<T>,
     ) -> Result<(), SocketIoError> {
-        let requests = Requests::new(&self.exchange).within(self.local.ack_timeout());
+        let requests = Requests::new(&self.exchange).timeout(self.local.ack_timeout());
         let mut replies: Replies<Vec<T>> = requests.ask_each(self.exchange.others(&self.name), &self.name, order)?;
         while let Some((server, reply)) = replies.recv().await {
             match reply {
@@ -131,7 +131,7 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
         self.rounds.begin(|round| {
             let order = encode(&Order::Ask { options, packet, round, within_ms }, self.exchange.limits())?;
             let servers = self.exchange.others(&self.name);
-            Requests::new(&self.exchange).within(within).ask_each_bytes(servers, &self.name, order)
+            Requests::new(&self.exchange).timeout(within).ask_each_bytes(servers, &self.name, order)
         })
     }
 }

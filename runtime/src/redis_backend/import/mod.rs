@@ -20,7 +20,7 @@ use bytes::Bytes;
 use futures::stream::{self, StreamExt};
 use headcount_presence::{Error, Limits, Presence};
 
-pub use self::report::{ImportReport, Refusal, Refused};
+pub use self::report::{ImportRefusal, ImportRefusedKeys, ImportReport};
 
 use self::report::Outcome;
 use self::source::{Found, Source};
@@ -101,15 +101,15 @@ impl Import {
         self
     }
 
-    /// Sets whether to replace conflicting keys in the target. By default they are [refused](Refusal::Occupied).
+    /// Sets whether to replace conflicting keys in the target. By default they are [refused](ImportRefusal::Occupied).
     pub fn replace(mut self, replace: bool) -> Self {
         self.replace = replace;
         self
     }
 
     /// Sets whether to import sorted sets with integer scores. They are stored as hashes, which
-    /// [`Ranking`](crate::Ranking) and the Redis protocol's sorted set commands read. By default they are
-    /// [refused](Refusal::ForeignType).
+    /// [`Leaderboard`](crate::Leaderboard) and the Redis protocol's sorted set commands read. By default they are
+    /// [refused](ImportRefusal::ForeignType).
     pub fn sorted_sets(mut self, copy: bool) -> Self {
         self.sorted_sets = copy;
         self

@@ -23,13 +23,14 @@ pub struct ImportReport {
     /// Ownership records of a `RedisPresence`, which are skipped because they have no meaning elsewhere.
     pub skipped: u64,
     /// Keys that could not be imported, by reason.
-    pub refused: BTreeMap<Refusal, Refused>,
+    pub refused: BTreeMap<ImportRefusal, ImportRefusedKeys>,
 }
 
 /// The keys that could not be imported for one reason.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Refused {
+#[doc(alias = "Refused")]
+pub struct ImportRefusedKeys {
     /// The number of keys.
     pub count: u64,
     /// Up to ten of the keys.
@@ -39,7 +40,8 @@ pub struct Refused {
 /// The reason why a key could not be imported.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 #[non_exhaustive]
-pub enum Refusal {
+#[doc(alias = "Refusal")]
+pub enum ImportRefusal {
     /// The key has a type that headcount does not support. Contains the type's Redis name.
     #[error("type {0}; headcount has strings, sets, hashes and lists")]
     ForeignType(String),
@@ -97,5 +99,5 @@ pub(super) enum Outcome {
     Present,
     Gone,
     Skipped,
-    Refused(Refusal),
+    Refused(ImportRefusal),
 }

@@ -18,7 +18,7 @@ use super::super::options::{RedisBuilder, not_connected};
 use super::super::pubsub::escape_glob;
 use super::super::server_checks::refuse_cluster;
 use super::super::{connection, reply};
-use super::report::Refusal;
+use super::report::ImportRefusal;
 
 /// The `COUNT` hint for `SCAN`.
 const PAGE_KEYS: &str = "500";
@@ -89,7 +89,7 @@ pub(super) struct Entry {
 pub(super) enum Found {
     Entry(Entry),
     Gone,
-    Refused(Refusal),
+    Refused(ImportRefusal),
 }
 
 /// The Redis to import from.
@@ -195,7 +195,7 @@ impl<'a> Source<'a> {
                 b"string" => {
                     let bytes = reply::count(self.about("STRLEN", key, &[]).await?)?;
                     if bytes > self.limits.max_value_bytes {
-                        return Ok(Err(Found::Refused(Refusal::Limit("max_value_bytes"))));
+                        return Ok(Err(Found::Refused(ImportRefusal::Limit("max_value_bytes"))));
                     }
                     match reply::text(self.about("GET", key, &[]).await?)? {
                         Some(value) => Ok(Content::String(value)),
@@ -208,7 +208,7 @@ impl<'a> Source<'a> {
                 b"hash" => {
                     let fields = reply::pairs(self.about("HGETALL", key, &[]).await?)?.into_iter().collect();
                     if self.has_expiring_fields(key, &fields).await? {
-                        return Ok(Err(Found::Refused(Refusal::ExpiringFields)));
+                        return Ok(Err(Found::Refused(ImportRefusal::ExpiringFields)));
                     }
                     Ok(Content::Hash(fields))
                 }
@@ -216,10 +216,10 @@ impl<'a> Source<'a> {
                 b"zset" if self.takes_sorted_sets => {
                     let scores = redis::from_redis_value(self.about("ZRANGE", key, &["0", "-1", "WITHSCORES"]).await?);
                     let scores = scores.map_err(|_| Fault::Strange("to ZRANGE".into()))?;
-                    as_hash(scores).map(Content::Hash).ok_or(Found::Refused(Refusal::Fractions))
+                    as_hash(scores).map(Content::Hash).ok_or(Found::Refused(ImportRefusal::Fractions))
                 }
                 b"none" => Err(Found::Gone),
-                other => Err(Found::Refused(Refusal::ForeignType(String::from_utf8_lossy(other).into_owned()))),
+                other => Err(Found::Refused(ImportRefusal::ForeignType(String::from_utf8_lossy(other).into_owned()))),
             })
         };
         let (life, content) = tokio::join!(self.about("PTTL", key, &[]), content);
@@ -287,11 +287,11 @@ fn as_hash(scores: Vec<(Vec<u8>, f64)>) -> Option<BTreeMap<Bytes, Bytes>> {
     scores.into_iter().map(|(member, score)| Some((member.into(), whole(score)?.to_string().into()))).collect()
 }
 
-/// Converts an error that concerns only one key into a `Refusal`. Other errors are returned unchanged.
-pub(super) fn refusal(error: Error) -> Result<Refusal, Error> {
+/// Converts an error that concerns only one key into a `ImportRefusal`. Other errors are returned unchanged.
+pub(super) fn refusal(error: Error) -> Result<ImportRefusal, Error> {
     match error {
-        Error::TooLarge { name, .. } | Error::TooMany { name, .. } => Ok(Refusal::Limit(name)),
-        Error::WrongType { .. } | Error::ForeignType { .. } => Ok(Refusal::Occupied),
+        Error::TooLarge { name, .. } | Error::TooMany { name, .. } => Ok(ImportRefusal::Limit(name)),
+        Error::WrongType { .. } | Error::ForeignType { .. } => Ok(ImportRefusal::Occupied),
         other => Err(other),
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use headcount_presence::api::Result;
 use headcount_presence::{Limits, Presence, Ttl};
 
-use super::report::{Outcome, Refusal};
+use super::report::{ImportRefusal, Outcome};
 use super::source::{Content, Entry, refusal};
 
 /// Where keys are copied to.
@@ -32,8 +32,8 @@ impl<P: Presence> Target<'_, P> {
         let kind = content.kind();
         let missing = match self.missing(key, &content).await {
             Ok(Some(missing)) => missing,
-            Ok(None) if !self.replace => return Ok(Outcome::Refused(Refusal::Occupied)),
-            Err(error) if !self.replace || refusal(error.clone()) != Ok(Refusal::Occupied) => return Err(error),
+            Ok(None) if !self.replace => return Ok(Outcome::Refused(ImportRefusal::Occupied)),
+            Err(error) if !self.replace || refusal(error.clone()) != Ok(ImportRefusal::Occupied) => return Err(error),
             Ok(None) | Err(_) => {
                 self.presence.del(key).await?;
                 Some(content)

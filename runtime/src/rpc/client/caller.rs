@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use headcount_cluster::{ClientDialer, Connected, Key, KeyMode, Keyring, World};
+use headcount_cluster::{ClientDialer, ClusterKey, Connected, KeyMode, Keyring, World};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
@@ -71,7 +71,7 @@ impl Caller {
     /// Connects to the first of these nodes that accepts the client.
     pub(crate) async fn connect(
         cluster: &str,
-        key: Option<Key>,
+        key: Option<ClusterKey>,
         nodes: Vec<String>,
         then: Then,
     ) -> Result<Self, ClientError> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// The reason why a client's request failed. Use [`may_have_been_carried_out`](Self::may_have_been_carried_out) to
+/// The reason why a client's request failed. Use [`may_have_been_executed`](Self::may_have_been_executed) to
 /// decide whether it is safe to retry.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -67,6 +67,7 @@ pub enum ClientError {
     },
     /// The request timed out while waiting for the reply.
     #[error("no reply came within {within:?}; it may have been carried out, or may be yet")]
+    #[doc(alias = "Timeout")]
     DeadlineOver {
         /// The timeout.
         within: Duration,
@@ -85,7 +86,8 @@ pub enum ClientError {
 impl ClientError {
     /// Whether a node may have executed all or part of the request, or may still do so. If false, a retry cannot
     /// execute it twice.
-    pub fn may_have_been_carried_out(&self) -> bool {
+    #[doc(alias = "may_have_been_carried_out")]
+    pub fn may_have_been_executed(&self) -> bool {
         match self {
             Self::NoNode { .. }
             | Self::NotSent { .. }
@@ -98,6 +100,12 @@ impl ClientError {
             | Self::NotUnderstood { .. }
             | Self::Closed => true,
         }
+    }
+
+    /// The former name of [`may_have_been_executed`](Self::may_have_been_executed).
+    #[doc(hidden)]
+    pub fn may_have_been_carried_out(&self) -> bool {
+        self.may_have_been_executed()
     }
 }
 

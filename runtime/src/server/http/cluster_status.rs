@@ -58,7 +58,7 @@ pub(super) async fn ask(node: &Node, target: &str) -> Result<BTreeMap<String, To
     let up = node.members().current().into_iter().filter(|(_, state)| *state == MemberState::Up);
     let nodes = up.map(|(member, _)| member.node);
     let mut answers =
-        node.requests().within(WITHIN).ask_each_bytes(nodes, FACTS, Bytes::copy_from_slice(target.as_bytes()))?;
+        node.requests().timeout(WITHIN).ask_each_bytes(nodes, FACTS, Bytes::copy_from_slice(target.as_bytes()))?;
     let mut told = BTreeMap::new();
     while let Some((node, answer)) = answers.recv().await {
         let answer = match answer {

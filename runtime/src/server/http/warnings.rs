@@ -27,6 +27,7 @@ static KEPT: Mutex<VecDeque<Kept>> = Mutex::new(VecDeque::new());
 /// tracing_subscriber::registry().with(tracing_subscriber::fmt::layer()).with(headcount::LastWarnings).init();
 /// ```
 #[derive(Debug, Clone, Copy, Default)]
+#[doc(alias = "RecentWarnings")]
 pub struct LastWarnings;
 
 #[derive(Debug)]

@@ -1,4 +1,4 @@
-//! Indexes of sorted sets. A sorted set is a [leaderboard](crate::Ranking): a hash with integer values.
+//! Indexes of sorted sets. A sorted set is a [leaderboard](crate::Leaderboard): a hash with integer values.
 //!
 //! A small set is sorted for each command. A large one is sorted once, outside the state lock, and its index then
 //! tracks the hash until it has been unused for ten minutes. This table is locked after the state. Creating or dropping

@@ -140,7 +140,7 @@ fn a_mistake_says_what_to_correct_and_costs_nothing_else() {
 fn without_a_host_each_call_says_so() {
     play(Simulation::new(1).nodes(1), |world| {
         on(world, "n0", async |tallies| {
-            let (tallies, pool) = (tallies.within(secs(1)), tallies.within(secs(1)).pool("p", 2));
+            let (tallies, pool) = (tallies.timeout(secs(1)), tallies.timeout(secs(1)).pool("p", 2));
             for error in
                 [tallies.create("a").await.err(), pool.join("ann").await.err(), pool.queue("ann", 0).await.err()]
             {

@@ -151,7 +151,7 @@ fn hosts_that_restart_in_turn_fail_no_call_and_lose_no_count() {
             let count = async move |id: u64| {
                 let actor = asked.create(id.to_string()).await.unwrap();
                 for count in (1..).take_while(|_| !told.get()) {
-                    assert_eq!(asked.within(secs(2)).get(actor.id()).ask(Do::Slowly(20)).await, Ok(count));
+                    assert_eq!(asked.timeout(secs(2)).get(actor.id()).ask(Do::Slowly(20)).await, Ok(count));
                 }
             };
             let counting = spawn(world, "n3", async move |_| join_all((0..12).map(|id| count(id))).await);
@@ -173,7 +173,7 @@ fn a_claim_with_a_lost_answer_leaves_no_actor_without_a_host() {
     story(|world| {
         world.cut("n1", "n0");
         let creating = spawn(world, "n0", async |node| {
-            let tallies = tallies(&node).within(secs(1));
+            let tallies = tallies(&node).timeout(secs(1));
             join_all((0..40).map(|id| tallies.create(id.to_string()))).await
         });
         let created = outcome(world, creating);

@@ -1,7 +1,7 @@
 //! Places, and points that are given once.
 
 use futures::future::join_all;
-use headcount::{Error, Node, Presence as _, Ranked};
+use headcount::{Error, LeaderboardEntry, Node, Presence as _};
 use rand::RngExt as _;
 
 use super::tally::{Do, NODES, ask, create, outcome, spawn, story};
@@ -13,7 +13,7 @@ fn a_ranking_agrees_with_a_sorted_hash_after_each_write() {
         let node = world.node("n0");
         world.on("n0", async move |presence| {
             presence.hset("wins", "early", 2).await.unwrap();
-            let (wins, mut rng) = (node.ranking("wins").await.unwrap(), rand::rng());
+            let (wins, mut rng) = (node.leaderboard("wins").await.unwrap(), rand::rng());
             for _ in 0..1000 {
                 let player = rng.random_range(0..30).to_string();
                 match rng.random_range(0..200) {
@@ -30,7 +30,7 @@ fn a_ranking_agrees_with_a_sorted_hash_after_each_write() {
                 sorted.sort();
                 let top = wins.top(usize::MAX);
                 assert_eq!(top.iter().map(|it| (-it.points, it.player.clone())).collect::<Vec<_>>(), sorted);
-                let better = |than: &Ranked| top.iter().filter(|other| other.points > than.points).count();
+                let better = |than: &LeaderboardEntry| top.iter().filter(|other| other.points > than.points).count();
                 assert!(top.iter().all(|ranked| ranked.place == better(ranked) + 1));
                 let at = top.iter().position(|ranked| ranked.player == player);
                 assert_eq!(wins.place(&player), at.map(|at| top[at].clone()));
@@ -40,7 +40,7 @@ fn a_ranking_agrees_with_a_sorted_hash_after_each_write() {
                 );
             }
             presence.set("string", 1).await.unwrap();
-            assert!(matches!(node.ranking("string").await, Err(Error::WrongType { .. })));
+            assert!(matches!(node.leaderboard("string").await, Err(Error::WrongType { .. })));
         });
     });
 }
@@ -49,7 +49,7 @@ fn a_ranking_agrees_with_a_sorted_hash_after_each_write() {
 fn all_nodes_award_the_same_matches_at_once_and_each_counts_once() {
     story(|world| {
         let award = async |node: Node| {
-            let wins = node.ranking("wins").await.unwrap();
+            let wins = node.leaderboard("wins").await.unwrap();
             join_all((0..10).map(async |id| wins.award("ann", &id.to_string(), 1 << id).await.unwrap())).await;
             wins
         };

@@ -26,7 +26,7 @@ fn keep_asking(world: &mut World, node: &str, outcomes: &Outcomes) {
         let ask = async |id| {
             for _ in 0..1000 {
                 let token = rand::random::<u64>().to_string();
-                let outcome = tallies(&node).within(secs(3)).get(id).ask(Do::Mark(token.clone())).await;
+                let outcome = tallies(&node).timeout(secs(3)).get(id).ask(Do::Mark(token.clone())).await;
                 outcomes.borrow_mut().push((format!("mark {token}"), outcome));
                 sleep(secs(1) / 3).await;
             }

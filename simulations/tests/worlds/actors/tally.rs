@@ -126,7 +126,7 @@ impl Handler<Do> for Tally {
             }
             Do::Slowly(ms) => wait = sleep(Duration::from_millis(ms)).map(|()| 1).boxed_local(),
             Do::Pass(mut ids) => {
-                let next = self.here.actors::<Self>("tally").within(secs(ids.len() as u64)).get(ids.remove(0));
+                let next = self.here.actors::<Self>("tally").timeout(secs(ids.len() as u64)).get(ids.remove(0));
                 let order = if ids.is_empty() { Do::Add(100) } else { Do::Pass(ids) };
                 wait = async move { next.ask(order).await.unwrap_or(1) }.boxed_local();
             }

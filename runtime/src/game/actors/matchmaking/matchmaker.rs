@@ -109,7 +109,7 @@ impl Hosted for Matchmaker {
     }
 
     fn begin(here: Here<Self>, _: Option<()>) -> Self {
-        let matches = Door::new(here.0.cell.kind.of_matches()).within(VISIT);
+        let matches = Door::new(here.0.cell.kind.of_matches()).timeout(VISIT);
         let (turn, waiting, tickets) = Default::default();
         Self { here, matches, turn, waiting, tickets, grouped: None, used_at: Instant::now() }
     }
@@ -268,7 +268,7 @@ impl Waiting {
 
 /// Reserves a seat in the fullest open match on a reachable host.
 async fn reserve(matches: &Door, pool: &str, player: &str) -> Option<String> {
-    let (kind, matches) = (&matches.kind, matches.within(RESERVATION));
+    let (kind, matches) = (&matches.kind, matches.timeout(RESERVATION));
     let (mut open, mut hosts) = (kind.listed("open", pool), kind.hosts());
     open.sort();
     for (_, id) in open {

@@ -24,6 +24,7 @@ use crate::game::lease::Backoff;
 use crate::names::Names;
 
 /// A named group of interchangeable matches, and its matchmaking queue. A match ends when its last player has left.
+#[doc(alias = "matchmaking")]
 pub struct Pool<A: Hosted> {
     matches: Actors<A>,
     matchmaker: ActorRef<Matchmaker>,
@@ -34,6 +35,7 @@ pub struct Pool<A: Hosted> {
 /// A match found by the queue. Each player must [`join`](Actors::join) it within [`COMEBACK`](Hosted::COMEBACK).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
+#[doc(alias = "MatchResult")]
 pub struct Found {
     /// The id of the match.
     pub id: String,
@@ -54,6 +56,7 @@ impl<A: Hosted> Pool<A> {
     /// second that a party has waited. A match must satisfy the tolerance of each of its parties. The defaults are 50
     /// and 25.
     #[must_use]
+    #[doc(alias = "rating_tolerance")]
     pub fn widening(self, at_first: u32, each_second: u32) -> Self {
         Self { widening: (at_first, each_second), ..self }
     }
@@ -61,7 +64,7 @@ impl<A: Hosted> Pool<A> {
     /// Seats a player in the fullest match that has a free seat, or in a new one.
     ///
     /// # Errors
-    /// [`ActorError::NotReached`] at the [deadline](Actors::within), [`ActorError::Invalid`], [`ActorError::Node`].
+    /// [`ActorError::NotReached`] at the [deadline](Actors::timeout), [`ActorError::Invalid`], [`ActorError::Node`].
     pub async fn join(&self, player: impl AsRef<str>) -> Result<Seat<A>, ActorError> {
         let player = player.as_ref().to_owned();
         self.check(std::slice::from_ref(&player))?;

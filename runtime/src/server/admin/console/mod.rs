@@ -80,7 +80,7 @@ impl Asked for Node {
 
     async fn members(&self) -> Result<String, Error> {
         let me = (self.me(), self.stats().cluster.is_out_of_reach);
-        let lines = report::members(&me, &self.member_details(), &self.given_up(), &self.absent_disks());
+        let lines = report::members(&me, &self.member_details(), &self.timed_out(), &self.absent_disks());
         Ok(match self.shortfall() {
             Some(shortfall) => lines.replacen('\n', &format!("  {shortfall}\n"), 1),
             None => lines,
@@ -143,7 +143,7 @@ impl Asked for RedisNode {
 pub async fn execute<N: Asked>(node: &N, presence: &N::Presence, request: Request) -> Result<String, Error> {
     Ok(match request {
         Request::Run(command) => reply::text(&command.execute(presence).await?),
-        Request::RunHomed(command) => reply::text(&command.execute(&presence.homed()).await?),
+        Request::RunHomed(command) => reply::text(&command.execute(&presence.atomic()).await?),
         Request::RunOwned(command) => reply::text(&command.execute(&presence.owned()).await?),
         Request::Table { words, error, .. } => node.execute_from_table(words).await.unwrap_or(Err(error))?,
         Request::Members => node.members().await?,

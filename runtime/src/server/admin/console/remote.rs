@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use headcount_cluster::Key;
+use headcount_cluster::ClusterKey;
 
 use super::line::split;
 use super::request::Request;
@@ -45,7 +45,7 @@ impl RemoteConsole {
     ///
     /// # Panics
     /// If called outside a tokio runtime.
-    pub async fn connect(cluster: &str, key: Option<Key>, nodes: impl Names) -> Result<Self, ClientError> {
+    pub async fn connect(cluster: &str, key: Option<ClusterKey>, nodes: impl Names) -> Result<Self, ClientError> {
         Ok(Self { caller: Caller::connect(cluster, key, nodes.names(), Then::FollowGoodbye).await? })
     }
 
