@@ -18,15 +18,20 @@ pub struct Backoff {
 
 impl Backoff {
     /// Creates a backoff whose span starts at `min` and doubles up to `max`.
-    pub fn new(min: Duration, max: Duration) -> Self {
+    pub const fn new(min: Duration, max: Duration) -> Self {
         Self { min, max, next: min }
     }
 
     /// Returns the next delay.
     pub fn next_wait<R: Rng>(&mut self, rng: &mut R) -> Duration {
+        self.next_span().mul_f64(rng.random_range(0.5..1.0))
+    }
+
+    /// Returns the next delay without jitter, which is the whole span.
+    pub fn next_span(&mut self) -> Duration {
         let span = self.next;
         self.next = (span * 2).min(self.max);
-        span.mul_f64(rng.random_range(0.5..1.0))
+        span
     }
 
     /// Returns to the shortest delay, after a successful attempt.

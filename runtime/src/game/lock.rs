@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use headcount_presence::{Error, Presence as _, TryAgain};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::game::lease::renewal::Term;
-use crate::game::lease::{Backoff, Site, at_once};
+use crate::game::lease::{RETRY_BACKOFF, Site, at_once};
 
 /// How long an attempt with an unknown outcome may still turn out to have acquired the lock.
 const LATE_OUTCOME: Duration = Duration::from_mins(1);
@@ -57,12 +57,12 @@ pub struct Lock {
 
 impl Lock {
     pub(crate) async fn wait_for(site: &Arc<Site>, name: &str) -> Result<Self, Error> {
-        let mut backoff = Backoff::default();
+        let mut backoff = RETRY_BACKOFF;
         loop {
             match Self::try_for(site, name).await {
                 Ok(Some(lock)) => return Ok(lock),
                 Ok(None) | Err(Error::TryAgain(_) | Error::OutcomeUnknown | Error::NotConfirmed { .. }) => {
-                    backoff.wait().await;
+                    sleep(backoff.next_span()).await;
                 }
                 Err(error) => return Err(error),
             }
@@ -94,9 +94,9 @@ impl Lock {
 
     /// Waits until this node has lost the lock. The loss is detected within 100 ms.
     pub async fn lost(&self) {
-        let mut backoff = Backoff::default();
+        let mut backoff = RETRY_BACKOFF;
         while self.is_held() {
-            backoff.wait().await;
+            sleep(backoff.next_span()).await;
         }
     }
 }
@@ -107,11 +107,11 @@ impl Drop for Lock {
             (Arc::clone(&self.site), std::mem::take(&mut self.key), std::mem::take(&mut self.value));
         let is_answered = self.is_answered;
         self.site.threads.of_node.spawn(async move || {
-            let mut backoff = Backoff::default();
+            let mut backoff = RETRY_BACKOFF;
             if !is_answered {
                 let shown = async {
                     while !shows(&site, &key, &value) {
-                        backoff.wait().await;
+                        sleep(backoff.next_span()).await;
                     }
                 };
                 let _ = timeout(LATE_OUTCOME, shown).await;
@@ -121,7 +121,7 @@ impl Drop for Lock {
             while shows(&site, &key, &value)
                 && site.presence.compare_and_set(&key, Some(value.as_bytes()), None).await.is_err()
             {
-                backoff.wait().await;
+                sleep(backoff.next_span()).await;
             }
         });
     }
@@ -134,12 +134,12 @@ impl fmt::Debug for Lock {
 }
 
 async fn term_of(site: &Arc<Site>) -> Result<Arc<Term>, Error> {
-    let mut backoff = Backoff::default();
+    let mut backoff = RETRY_BACKOFF;
     while !site.leaving.is_cancelled() {
         if let Some(term) = site.term() {
             return Ok(term);
         }
-        backoff.wait().await;
+        sleep(backoff.next_span()).await;
     }
     Err(Error::Closed)
 }

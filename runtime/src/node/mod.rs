@@ -377,7 +377,7 @@ impl Node {
         let vector: Vec<(Origin, u64)> = self.shared.read(|state, _| state.vector()).dots.into_iter().collect();
         let requests = self.requests().timeout(ATTEMPT);
         let mut confirmed = Vec::new();
-        let mut backoff = crate::game::lease::Backoff::default();
+        let mut backoff = crate::game::lease::RETRY_BACKOFF;
         while confirmed.len() < wanted {
             let missing = self.exchange.others(SAVE).into_iter().filter(|node| !confirmed.contains(node));
             if let Ok(mut replies) = requests.ask_each::<Result<(), String>>(missing, SAVE, &vector) {
@@ -391,7 +391,7 @@ impl Node {
                     }
                 }
             }
-            backoff.wait().await;
+            tokio::time::sleep(backoff.next_span()).await;
         }
     }
 

@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use headcount_cluster::NodeId;
 use headcount_presence::{ClusterPresence, Error};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::cell::Cell;
 use super::seat_assignment::Seating;
 use super::wire::News;
 use super::{Actors, Hosted};
 use crate::game::leaderboard::award::award;
-use crate::game::lease::Backoff;
+use crate::game::lease::RETRY_BACKOFF;
 
 /// The value that a host shares with all its actors.
 pub(super) type Data = Arc<dyn Any + Send + Sync>;
@@ -112,12 +112,12 @@ impl<A: Hosted> Here<A> {
         self.0.saved_at.set(None);
         self.save();
         let (presence, birth) = (self.presence(), self.0.cell.claim().birth);
-        let (ranking, player, mut backoff) = (ranking.to_owned(), player.to_owned(), Backoff::default());
+        let (ranking, player, mut backoff) = (ranking.to_owned(), player.to_owned(), RETRY_BACKOFF);
         async move {
             loop {
                 match award(&presence, &ranking, &player, &birth, points).await {
                     Err(Error::TryAgain(_) | Error::OutcomeUnknown | Error::NotConfirmed { .. }) => {
-                        backoff.wait().await;
+                        sleep(backoff.next_span()).await;
                     }
                     outcome => return outcome,
                 }

@@ -9,14 +9,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount_cluster::NodeId;
 use headcount_presence::Error;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::ActorError;
 use super::error::check_name;
 use super::kind::Kind;
 use super::placement_record::Claim;
 use super::wire::{Call, Verdict};
-use crate::game::lease::Backoff;
+use crate::game::lease::RETRY_BACKOFF;
 use crate::rpc::transport::To;
 use crate::rpc::{RequestError, Requests, envelope};
 
@@ -46,7 +46,7 @@ impl Door {
     pub(super) async fn call(&self, id: &str, call: Call<'_>, value: &[u8]) -> Result<Bytes, ActorError> {
         check_name("the id of an actor", id)?;
         let (deadline, request) = (Instant::now() + self.within, call.seal(id, value));
-        let (mut backoff, mut unknown) = (Backoff::default(), None);
+        let (mut backoff, mut unknown) = (RETRY_BACKOFF, None);
         loop {
             let error = match self.attempt(id, call, request.clone(), deadline).await {
                 Err(error @ ActorError::NotReached { .. }) => error,
@@ -58,7 +58,7 @@ impl Door {
             if Instant::now() + LAST_ATTEMPT >= deadline {
                 return Err(unknown.unwrap_or(error));
             }
-            backoff.wait().await;
+            sleep(backoff.next_span()).await;
         }
     }
 
@@ -77,10 +77,10 @@ impl Door {
 
     /// Returns an actor's claim, waiting for it to replicate if necessary.
     pub(super) async fn find(&self, id: &str) -> Result<Claim, ActorError> {
-        let (deadline, mut backoff) = (Instant::now() + self.within, Backoff::default());
+        let (deadline, mut backoff) = (Instant::now() + self.within, RETRY_BACKOFF);
         loop {
             match self.claim(id, deadline).await {
-                Err(ActorError::NotReached { .. }) if Instant::now() < deadline => backoff.wait().await,
+                Err(ActorError::NotReached { .. }) if Instant::now() < deadline => sleep(backoff.next_span()).await,
                 outcome => return outcome,
             }
         }

@@ -8,9 +8,9 @@
 
 use headcount_presence::integer::integer;
 use headcount_presence::{ClusterPresence, Error, Presence as _, TryAgain};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-use crate::game::lease::Backoff;
+use crate::game::lease::RETRY_BACKOFF;
 
 const REMEMBERED: usize = 64;
 
@@ -27,7 +27,7 @@ pub(crate) async fn award(
 ) -> Result<i64, Error> {
     let (key, mark) = (record_key(ranking, player), xxhash_rust::xxh3::xxh3_64(for_match.as_bytes()).to_le_bytes());
     let deadline = Instant::now() + presence.shared().read(|state, _| state.limits().home_wait);
-    let (mut backoff, mut is_counted) = (Backoff::default(), false);
+    let (mut backoff, mut is_counted) = (RETRY_BACKOFF, false);
     while Instant::now() < deadline {
         let shown = presence.hget(ranking, player).await?;
         let record = presence.get(&key).await?;
@@ -50,7 +50,7 @@ pub(crate) async fn award(
                 continue;
             }
         }
-        backoff.wait().await;
+        sleep(backoff.next_span()).await;
     }
     Err(if is_counted { Error::OutcomeUnknown } else { Error::TryAgain(TryAgain::Overloaded) })
 }

@@ -16,6 +16,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use headcount_cluster::backoff::Backoff;
 use headcount_cluster::{Member, NodeId, Origin};
 use headcount_presence::ClusterPresence;
 use parking_lot::Mutex;
@@ -32,6 +33,9 @@ use crate::rpc::Exchange;
 /// How long a leaving node waits for its actors to move. `LAST_CALL` then bounds the wait to release its lease.
 const HANDOVER: Duration = Duration::from_secs(3);
 const LAST_CALL: Duration = Duration::from_secs(1);
+
+/// The delays between retries of a command. They start short, because most retries only wait for a write to replicate.
+pub(crate) const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(100));
 
 type Parts = BTreeMap<(TypeId, String), Weak<dyn Any + Send + Sync>>;
 
@@ -94,9 +98,9 @@ impl Site {
 
     /// Waits until the node has loaded the cluster's data. Returns false if it leaves or stops first.
     pub(crate) async fn ready(&self) -> bool {
-        let mut backoff = Backoff::default();
+        let mut backoff = RETRY_BACKOFF;
         while !self.leaving.is_cancelled() && self.presence.shared().read(|state, _| state.ready().is_none()) {
-            backoff.wait().await;
+            sleep(backoff.next_span()).await;
         }
         !self.leaving.is_cancelled()
     }
@@ -123,15 +127,4 @@ impl Site {
 /// Returns the result of a command that completes synchronously on the local replica. Panics if it would wait.
 pub(crate) fn at_once<T>(command: impl Future<Output = T>) -> T {
     command.now_or_never().expect("a command that needs no home and no confirmation does not wait")
-}
-
-/// Exponential backoff from 1 to 100 ms. It starts short because most retries only wait for a write to replicate.
-#[derive(Default)]
-pub(crate) struct Backoff(Duration);
-
-impl Backoff {
-    pub(crate) async fn wait(&mut self) {
-        self.0 = (self.0 * 2).clamp(Duration::from_millis(1), Duration::from_millis(100));
-        sleep(self.0).await;
-    }
 }

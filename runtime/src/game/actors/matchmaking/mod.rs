@@ -13,14 +13,14 @@ use std::time::Duration;
 use actix::{Handler, Message};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 pub(super) use self::matchmaker::Matchmaker;
 use self::matchmaker::{Cancel, Offer, Reserve, Ticket};
 use super::error::check_name;
 use super::seat_assignment::MAX_SEATS;
 use super::{ActorError, ActorRef, Actors, Hosted, Seat};
-use crate::game::lease::Backoff;
+use crate::game::lease::RETRY_BACKOFF;
 use crate::names::Names;
 
 /// A named group of interchangeable matches, and its matchmaking queue. A match ends when its last player has left.
@@ -68,7 +68,7 @@ impl<A: Hosted> Pool<A> {
     pub async fn join(&self, player: impl AsRef<str>) -> Result<Seat<A>, ActorError> {
         let player = player.as_ref().to_owned();
         self.check(std::slice::from_ref(&player))?;
-        let mut backoff = Backoff::default();
+        let mut backoff = RETRY_BACKOFF;
         let joining = async {
             loop {
                 if let Some(Some(id)) = self.ask(Reserve { player: player.clone(), seats: self.seats }).await? {
@@ -77,7 +77,7 @@ impl<A: Hosted> Pool<A> {
                         outcome => return outcome,
                     }
                 }
-                backoff.wait().await;
+                sleep(backoff.next_span()).await;
             }
         };
         Box::pin(timeout(self.matches.door.within, joining)).await.unwrap_or_else(|_| Err(self.not_reached()))
@@ -94,7 +94,7 @@ impl<A: Hosted> Pool<A> {
         self.check(&players)?;
         let (id, node, waited) = (site.token(), site.me.clone(), Duration::ZERO);
         let ticket = Ticket { id, node, players, seats: self.seats, rating, widening: self.widening, waited };
-        let (mut waiting, mut backoff) = (Waiting(&self.matchmaker, Some(ticket.id.clone())), Backoff::default());
+        let (mut waiting, mut backoff) = (Waiting(&self.matchmaker, Some(ticket.id.clone())), RETRY_BACKOFF);
         loop {
             match Box::pin(self.ask(Ticket { waited: since.elapsed(), ..ticket.clone() })).await? {
                 Some(Offer::Match(found)) => {
@@ -103,7 +103,7 @@ impl<A: Hosted> Pool<A> {
                 }
                 Some(Offer::Replaced) => return Err(ActorError::Replaced),
                 Some(Offer::NotYet) => {}
-                None => backoff.wait().await,
+                None => sleep(backoff.next_span()).await,
             }
         }
     }

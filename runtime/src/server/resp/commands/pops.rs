@@ -14,11 +14,11 @@ use futures::future::join_all;
 use headcount_presence::door::{Answer, Blob, Edit, End, HomedCommand, Only};
 use headcount_presence::{Error, Presence as _, TryAgain};
 use rand::RngExt as _;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::arguments::{Lower, at_least, float};
 use crate::game::leaderboard::Order;
-use crate::game::lease::Backoff;
+use crate::game::lease::RETRY_BACKOFF;
 use crate::server::resp::Door;
 use crate::server::resp::context::{Args, Write};
 use crate::server::resp::error::{Outcome, Refusal};
@@ -145,7 +145,7 @@ pub(super) fn zpop(call: Write<'_>, args: Args<'_>, is_highest: bool) -> Outcome
 
 /// Pops the highest or lowest member. The outer error comes from the sorted index, the inner one from the home node.
 async fn take_outermost(door: &Door, key: &Blob, is_highest: bool) -> Outcome<Result<Option<(Bytes, Score)>, Error>> {
-    let (deadline, mut backoff) = (Instant::now() + door.limits.home_wait, Backoff::default());
+    let (deadline, mut backoff) = (Instant::now() + door.limits.home_wait, RETRY_BACKOFF);
     let outermost = |order: &Order| order.upwards(if is_highest { order.len().checked_sub(1)? } else { 0 });
     while Instant::now() < deadline {
         let found = door.node.shared.read(|state, now| door.orders.read(state, key, now, outermost))?;
@@ -156,7 +156,7 @@ async fn take_outermost(door: &Door, key: &Blob, is_highest: bool) -> Outcome<Re
             Ok(former) if only.admits(former.value().map(|former| &**former)) => {
                 return Ok(Ok(Some((member, Score(score)))));
             }
-            Ok(_) => backoff.wait().await,
+            Ok(_) => sleep(backoff.next_span()).await,
             Err(error) => return Ok(Err(error)),
         }
     }

@@ -8,10 +8,10 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use headcount_presence::integer::integer;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::arguments::at_least;
-use crate::game::lease::Backoff;
+use crate::game::lease::RETRY_BACKOFF;
 use crate::server::resp::Door;
 use crate::server::resp::clients::Client;
 use crate::server::resp::context::{Args, Write};
@@ -45,9 +45,9 @@ pub(super) fn waitaof(session: &mut Session, args: Args<'_>) -> Outcome {
         let mut peers_saved = 0;
         let local = async {
             let Some(saver) = door.node.saver.as_ref().filter(|_| wants_local) else { return };
-            let mut backoff = Backoff::default();
+            let mut backoff = RETRY_BACKOFF;
             while saver.save().await.is_err() {
-                backoff.wait().await;
+                sleep(backoff.next_span()).await;
             }
             is_local_saved = true;
         };
