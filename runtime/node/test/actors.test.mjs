@@ -3,12 +3,12 @@ import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { after, before, test } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 
 import { Node } from "headcount";
 
 import { free } from "./ports.mjs";
+import { until } from "./processes.mjs";
 
 let host, node, duels;
 
@@ -25,13 +25,6 @@ after(() => {
   host.kill("SIGKILL");
   node.kill();
 });
-
-async function until(isSo) {
-  for (let tries = 0; !isSo(); tries++) {
-    assert(tries < 3000, `still not: ${isSo}`);
-    await sleep(10);
-  }
-}
 
 test("two players join, steer and leave, and a follower hears it to the end", async () => {
   const [heard, followed] = [[], []];

@@ -6,6 +6,8 @@ import { Worker } from "node:worker_threads";
 
 import { Node } from "headcount";
 
+import { until } from "./processes.mjs";
+
 let a, b;
 before(async () => {
   a = await Node.start({ name: "a", listen: "127.0.0.1:0", detectionTime: "1s" });
@@ -16,10 +18,6 @@ after(async () => {
   await b.leave();
   await a.leave();
 });
-
-async function until(holds) {
-  while (!(await holds())) await new Promise((resolve) => setTimeout(resolve, 5));
-}
 
 const code = (expected) => (error) => error.code === expected && error instanceof Error;
 

@@ -29,7 +29,11 @@ export async function start(script, options) {
   return { child, ask, ...is };
 }
 
-/** Waits until something holds; the test's own deadline ends it otherwise. */
+/** Polls a condition until it holds. Fails after two minutes. */
 export async function until(holds) {
-  while (!(await holds())) await new Promise((resolve) => setTimeout(resolve, 20));
+  const deadline = performance.now() + 120_000;
+  while (!(await holds())) {
+    assert(performance.now() < deadline, `timed out waiting until ${holds}`);
+    await new Promise((resolve) => setTimeout(resolve, 10));
+  }
 }

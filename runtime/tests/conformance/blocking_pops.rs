@@ -6,7 +6,8 @@ use headcount::{Error, Presence, Type};
 
 use crate::backend::Backend;
 use crate::differs::Waits;
-use crate::stage::{DEADLINE, Stage, until};
+use crate::stage::{DEADLINE, Stage};
+use crate::wait::until;
 
 cases![
     the_first_key_that_has_an_element_gives_it,

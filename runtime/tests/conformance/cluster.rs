@@ -8,7 +8,8 @@ use crate::backend::Backend;
 use crate::differs::{
     Acknowledges, Addresses, Counts, Differs, Exchanges, Homed, Owned, OwnedElements, Waits, Watches, Writes,
 };
-use crate::stage::{DEADLINE, until};
+use crate::stage::DEADLINE;
+use crate::wait::until;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 

@@ -66,3 +66,5 @@ mod words;
 
 #[cfg(feature = "redis")]
 mod coverage;
+#[path = "../wait/mod.rs"]
+mod wait;

@@ -12,6 +12,7 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 
 use crate::backend::Backend;
+use crate::wait::until;
 
 /// What nothing should take. Reaching it is a failure, so no test waits for it.
 pub(crate) const DEADLINE: Duration = Duration::from_mins(1);
@@ -52,16 +53,6 @@ fn seed() -> u64 {
         Ok(seed) => seed.parse().expect("HEADCOUNT_CONFORMANCE_SEED is a number"),
         Err(_) => rand::random(),
     }
-}
-
-/// Waits until something holds.
-pub(crate) async fn until(what: &str, holds: impl AsyncFn() -> bool) {
-    let reached = async {
-        while !holds().await {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    tokio::time::timeout(DEADLINE, reached).await.unwrap_or_else(|_| panic!("not reached: {what}"));
 }
 
 /// What a subscriber hears next.

@@ -9,6 +9,12 @@ use tempfile::TempDir;
 
 use crate::ports::free_port;
 
+pub(crate) use self::wait::until;
+
+#[allow(clippy::duplicate_mod)] // a suite that needs it without a Redis includes it too
+#[path = "../wait/mod.rs"]
+mod wait;
+
 /// What nothing should take. Reaching it is a failure, so no test waits for it.
 pub(crate) const DEADLINE: Duration = Duration::from_mins(1);
 /// Short, so that a death is noticed soon.
@@ -167,14 +173,4 @@ fn spawn(port: u16, directory: &TempDir, extra: &[String]) -> Child {
 /// What a subscriber hears next.
 pub(crate) async fn next(subscription: &mut Subscription) -> Option<Event> {
     tokio::time::timeout(DEADLINE, subscription.recv()).await.expect("something is heard")
-}
-
-/// Waits until something holds.
-pub(crate) async fn until<F: Future<Output = bool>>(what: &str, holds: impl Fn() -> F) {
-    let reached = async {
-        while !holds().await {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(DEADLINE, reached).await.unwrap_or_else(|_| panic!("{what}"));
 }

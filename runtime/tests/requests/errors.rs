@@ -8,7 +8,8 @@ use futures::FutureExt;
 use headcount::{Asked, Limits, RequestError, ServeError};
 use serde::Serialize;
 
-use crate::nodes::{LONG, all, name, nodes, until};
+use crate::nodes::{LONG, all, name, nodes};
+use crate::wait::until;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_cannot_be_asked_is_an_error_at_once_and_nothing_is_carried_out() {
@@ -40,7 +41,7 @@ async fn a_name_is_served_once_and_until_it_is_dropped() {
     assert_eq!(served().await.unwrap_err(), ServeError::AlreadyServed { name: "name".into() });
     assert_eq!(a.requests().ask::<()>("n1", "name", &()).await, Ok(()));
     drop(serving);
-    until("a knows", || a.requests().nodes("name").is_empty()).await;
+    until("a knows", async || a.requests().nodes("name").is_empty()).await;
     let again = served().await.unwrap();
     assert_eq!(a.requests().ask::<()>("n1", "name", &()).await, Ok(()), "known when `serve` returned");
     drop(again);
@@ -164,5 +165,5 @@ async fn a_node_that_has_left_asks_and_serves_nothing() {
     assert_eq!(requests.ask::<()>("n1", "x", &()).await, Err(RequestError::Closed));
     let refused = requests.serve("other", async |_: Asked<()>| ()).await.unwrap_err();
     assert_eq!(refused, ServeError::Closed);
-    until("b does not expect it", || b.requests().nodes("here").is_empty()).await;
+    until("b does not expect it", async || b.requests().nodes("here").is_empty()).await;
 }

@@ -7,7 +7,8 @@ use std::time::Duration;
 use headcount::{Asked, Limits, RequestError};
 use tokio::time::Instant;
 
-use crate::nodes::{LONG, all, name, nodes, until};
+use crate::nodes::{LONG, all, name, nodes};
+use crate::wait::until;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_dies_ends_the_wait_for_it_and_is_named() {
@@ -25,7 +26,7 @@ async fn a_node_that_dies_ends_the_wait_for_it_and_is_named() {
     let mut replies = a.requests().timeout(Duration::from_hours(1)).ask_all::<()>("size", &()).unwrap();
     assert_eq!(replies.expected(), 2);
     assert_eq!(replies.recv().await, Some((name("n1"), Ok(()))));
-    until("c handles it", || asked.load(Ordering::SeqCst) == 1).await;
+    until("c handles it", async || asked.load(Ordering::SeqCst) == 1).await;
     c.kill();
     let lost = RequestError::Lost { node: name("n2") };
     assert!(lost.may_have_been_executed());
@@ -38,7 +39,7 @@ async fn a_node_that_dies_ends_the_wait_for_it_and_is_named() {
     let unreachable = RequestError::Unreachable { node: name("n2") };
     let next = all(a.requests().ask_all::<()>("size", &()).unwrap()).await;
     assert!(next[1..].is_empty() || next[1].1 == Err(unreachable), "{next:?}");
-    until("c is Down", || a.requests().nodes("size") == [name("n1")]).await;
+    until("c is Down", async || a.requests().nodes("size") == [name("n1")]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -106,6 +107,6 @@ async fn giving_a_request_up_frees_its_place_and_the_handler_goes_on() {
         assert!(tokio::time::timeout(Duration::from_millis(1), asking).await.is_err());
     }
     release.send_replace(true);
-    until("all twenty have ended", || ended.load(Ordering::SeqCst) == 20).await;
+    until("all twenty have ended", async || ended.load(Ordering::SeqCst) == 20).await;
     assert_eq!(requests.ask::<()>("n1", "slow", &()).await, Ok(()), "late replies are no one else's");
 }

@@ -14,3 +14,5 @@ mod errors;
 mod losing;
 mod nodes;
 mod topics;
+#[path = "../wait/mod.rs"]
+mod wait;

@@ -1,21 +1,13 @@
-//! Nodes on loopback that know each other, and waiting for a condition.
+//! Nodes on loopback that know each other.
 
 use std::time::Duration;
 
 use headcount::{Config, Limits, MemberState, Node, NodeId, Replies, RequestError};
 
+use crate::wait::until;
+
 /// A deadline that nothing should need.
 pub(crate) const LONG: Duration = Duration::from_mins(1);
-
-/// Waits until `holds`.
-pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let held = async {
-        while !holds() {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
-    tokio::time::timeout(LONG, held).await.unwrap_or_else(|_| panic!("not in time: {what}"));
-}
 
 /// Nodes `n0`, `n1` and so on, each linked to all others.
 pub(crate) async fn nodes<const N: usize>(limits: Limits) -> [Node; N] {
@@ -31,7 +23,8 @@ pub(crate) async fn nodes<const N: usize>(limits: Limits) -> [Node; N] {
     }
     let others =
         |node: &Node| node.members().current().iter().filter(|(_, state)| *state == MemberState::Up).count() - 1;
-    until("the nodes meet", || nodes.iter().all(|node| node.linked().len() == N - 1 && others(node) == N - 1)).await;
+    until("the nodes meet", async || nodes.iter().all(|node| node.linked().len() == N - 1 && others(node) == N - 1))
+        .await;
     nodes.try_into().unwrap()
 }
 

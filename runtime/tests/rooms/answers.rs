@@ -3,8 +3,9 @@
 use headcount::{Asked, Bytes, RoomChange};
 
 use crate::backend::{Backend, Cluster};
-use crate::clients::{client, eventually, next, servers};
+use crate::clients::{client, next, servers};
 use crate::nodes::all;
+use crate::wait::until;
 
 cases! {
     any_node_answers_questions_about_all_sockets,
@@ -32,7 +33,7 @@ async fn any_node_answers_questions_about_all_sockets<B: Backend>() {
     }
     alice.set_data("away").await.unwrap();
     alice.leave("blue").await.unwrap();
-    eventually("others hear of it", async || {
+    until("others hear of it", async || {
         let sockets = rooms[2].to("alice").fetch_sockets().await.unwrap();
         sockets[0].data == "away" && sockets[0].rooms == ["red"] && rooms[2].all_rooms().await.unwrap() == ["red"]
     })
@@ -46,12 +47,12 @@ async fn a_selection_joins_leaves_and_disconnects_on_all_nodes<B: Backend>() {
     let mut alice = client(&rooms, 0, "alice", &["red"]).await;
     let _bob = client(&rooms, 1, "bob", &["red"]).await;
     rooms[2].to("red").join(["blue", "green"]).await.unwrap();
-    eventually("they have joined", async || rooms[2].sockets("blue").await.unwrap() == ["alice", "bob"]).await;
+    until("they have joined", async || rooms[2].sockets("blue").await.unwrap() == ["alice", "bob"]).await;
     rooms[2].to("bob").leave("blue").await.unwrap();
-    eventually("bob has left", async || rooms[2].sockets("blue").await.unwrap() == ["alice"]).await;
+    until("bob has left", async || rooms[2].sockets("blue").await.unwrap() == ["alice"]).await;
     rooms[2].to("blue").disconnect().await.unwrap();
     assert!(alice.recv().await.is_none());
-    eventually("she is nowhere", async || rooms[1].all().ids().await.unwrap() == ["bob"]).await;
+    until("she is nowhere", async || rooms[1].all().ids().await.unwrap() == ["bob"]).await;
     assert!(alice.join("red").await.is_err(), "it says that it was disconnected");
 }
 
@@ -76,7 +77,7 @@ async fn changes_of_rooms_are_heard_on_every_node_beginning_with_what_is_there()
     let mut changes = rooms[2].changes().await.unwrap();
     let bob = client(&rooms, 1, "bob", &["red"]).await;
     drop(alice);
-    eventually("alice is gone", async || rooms[2].sockets("red").await.unwrap() == ["bob"]).await;
+    until("alice is gone", async || rooms[2].sockets("red").await.unwrap() == ["bob"]).await;
     drop(bob);
     let (room, socket) = (|| "red".to_owned(), |id: &str| id.to_owned());
     let expected = [

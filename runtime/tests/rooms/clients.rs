@@ -1,12 +1,11 @@
 //! Clients on several nodes, and what they have got.
 
-use std::time::Duration;
-
 use futures::FutureExt as _;
 use headcount::{Limits, Rooms, Socket, SocketEvent};
 
 use crate::backend::Backend;
 use crate::nodes::LONG;
+use crate::wait::until;
 
 /// Three nodes and their rooms.
 pub(crate) async fn servers<B: Backend>() -> (B, [Rooms; 3]) {
@@ -16,18 +15,8 @@ pub(crate) async fn servers<B: Backend>() -> (B, [Rooms; 3]) {
         rooms.push(nodes.rooms(node, "/").await.unwrap());
     }
     let rooms: [Rooms; 3] = rooms.try_into().unwrap();
-    eventually("each knows the others", async || rooms.iter().all(|rooms| rooms.server_count() == 3)).await;
+    until("each knows the others", async || rooms.iter().all(|rooms| rooms.server_count() == 3)).await;
     (nodes, rooms)
-}
-
-/// Waits until an answer is yes.
-pub(crate) async fn eventually(what: &str, mut yes: impl AsyncFnMut() -> bool) {
-    let held = async {
-        while !yes().await {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-    };
-    tokio::time::timeout(LONG, held).await.unwrap_or_else(|_| panic!("not in time: {what}"));
 }
 
 /// Connects a client and puts it into rooms, and waits until every node knows.
@@ -35,12 +24,12 @@ pub(crate) async fn client(all: &[Rooms], at: usize, id: &str, rooms: &[&str]) -
     let socket = all[at].connect(id, id.to_uppercase()).await.unwrap();
     socket.join(rooms).await.unwrap();
     for other in all {
-        eventually("every node knows of it", async || {
+        until("every node knows of it", async || {
             other.to(id).ids().await.unwrap() == [id] && other.rooms_of(id).await.unwrap().len() == rooms.len()
         })
         .await;
         for room in rooms {
-            eventually("and of its rooms", async || other.sockets(*room).await.unwrap().contains(&id.to_owned())).await;
+            until("and of its rooms", async || other.sockets(*room).await.unwrap().contains(&id.to_owned())).await;
         }
     }
     socket

@@ -13,8 +13,9 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::backend::Cluster;
-use crate::clients::{client, eventually, next, next_packet, servers};
+use crate::clients::{client, next, next_packet, servers};
 use crate::nodes::{LONG, nodes};
+use crate::wait::until;
 
 fn address(node: &Node) -> String {
     node.me().addr.to_string()
@@ -50,7 +51,7 @@ async fn it_has_the_selections_of_rooms_and_its_node_need_not_have_opened_the_na
     let mut alice = client(&rooms, 0, "alice", &["red"]).await;
     let mut bob = client(&rooms, 1, "bob", &["red", "afk"]).await;
     let emitter = emitter([closed]).await.namespace("/chat");
-    eventually("its node knows them", async || emitter.to("red").fetch_sockets().await.unwrap().len() == 2).await;
+    until("its node knows them", async || emitter.to("red").fetch_sockets().await.unwrap().len() == 2).await;
     let found = emitter.to("bob").fetch_sockets().await.unwrap();
     assert_eq!(found, rooms[0].to("bob").fetch_sockets().await.unwrap());
 
@@ -189,7 +190,7 @@ async fn without_a_node_a_call_waits_until_its_deadline_and_was_not_sent() {
     let [node] = nodes(Limits::default()).await;
     let emitter = emitter([&node]).await;
     node.kill();
-    eventually("it has noticed", async || emitter.node().is_none() && !emitter.failed().is_empty()).await;
+    until("it has noticed", async || emitter.node().is_none() && !emitter.failed().is_empty()).await;
     let error = emitter.timeout(Duration::from_millis(50)).all().broadcast("").await.unwrap_err();
     assert!(matches!(&error, ClientError::NotSent { tried, .. } if tried.len() == 1), "{error}");
     assert!(!error.may_have_been_executed());
@@ -214,13 +215,13 @@ async fn a_thousand_silent_clients_are_bounded_and_hinder_no_node() {
 
     let (connected, refused) = dialer.search().await;
     assert!(connected.is_none() && refused[0].1.contains("it has 512 clients, which is its limit"), "{refused:?}");
-    eventually("they are counted", async || {
+    until("they are counted", async || {
         let stats = node.stats().cluster;
         (stats.clients, stats.refused_clients) == (MAX_CLIENTS, 1)
     })
     .await;
     silent.pop();
-    eventually("its place is free", async || dialer.search().await.0.is_some()).await;
+    until("its place is free", async || dialer.search().await.0.is_some()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -235,6 +236,6 @@ async fn garbage_after_the_handshake_is_counted_and_costs_others_nothing() {
         let closed = tokio::time::timeout(LONG, stream.read_to_end(&mut Vec::new())).await;
         assert!(closed.is_ok(), "the node closes the connection");
     }
-    eventually("they are counted", async || node.stats().cluster.garbage_clients == 2).await;
+    until("they are counted", async || node.stats().cluster.garbage_clients == 2).await;
     emitter.all().broadcast("fine").await.unwrap();
 }

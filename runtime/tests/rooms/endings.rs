@@ -1,7 +1,8 @@
 //! What is left of sockets and nodes that have ended: nothing.
 
 use crate::backend::Backend;
-use crate::clients::{client, eventually, next, next_packet, servers};
+use crate::clients::{client, next, next_packet, servers};
+use crate::wait::until;
 
 cases! {
     a_dropped_socket_is_in_no_room_anywhere_and_its_id_is_free,
@@ -18,7 +19,7 @@ async fn a_dropped_socket_is_in_no_room_anywhere_and_its_id_is_free<B: Backend>(
         assert_eq!(rooms[0].all_rooms().await.unwrap(), [""; 0], "at once on its own node");
     }
     for rooms in &rooms {
-        eventually("nothing is left", async || {
+        until("nothing is left", async || {
             rooms.all().ids().await.unwrap().is_empty() && rooms.all_rooms().await.unwrap().is_empty()
         })
         .await;
@@ -33,14 +34,14 @@ async fn a_killed_nodes_sockets_are_in_no_room_and_the_others_go_on<B: Backend>(
     let _lost = client(&rooms, 2, "lost", &["red", "only there"]).await;
     nodes.kill_last();
     for rooms in &rooms[..2] {
-        eventually("it is out of every room", async || {
+        until("it is out of every room", async || {
             rooms.sockets("red").await.unwrap() == ["alice"] && rooms.all_rooms().await.unwrap() == ["red"]
         })
         .await;
     }
     rooms[1].to("red").broadcast("still here").await.unwrap();
     assert_eq!(next_packet(&mut alice).await, "still here from a server");
-    eventually("it is no server any more", async || rooms[0].server_count() == 2).await;
+    until("it is no server any more", async || rooms[0].server_count() == 2).await;
 }
 
 async fn a_node_that_leaves_ends_its_sockets<B: Backend>() {
@@ -48,7 +49,7 @@ async fn a_node_that_leaves_ends_its_sockets<B: Backend>() {
     let mut alice = client(&rooms, 2, "alice", &["red"]).await;
     nodes.let_last_leave().await;
     assert!(rooms[2].to("red").broadcast("too late").await.is_err());
-    eventually("she is gone", async || rooms[0].sockets("red").await.unwrap().is_empty()).await;
+    until("she is gone", async || rooms[0].sockets("red").await.unwrap().is_empty()).await;
     assert_eq!(next(&mut alice).await, "the end");
 }
 
@@ -63,5 +64,5 @@ async fn one_namespace_does_not_disturb_another<B: Backend>() {
     rooms[1].to("red").broadcast("root").await.unwrap();
     assert_eq!(next(&mut alice).await, "root from a server");
     let again = nodes.rooms(1, "/chat").await.unwrap();
-    eventually("the other namespace is empty", async || again.all().ids().await.unwrap().is_empty()).await;
+    until("the other namespace is empty", async || again.all().ids().await.unwrap().is_empty()).await;
 }

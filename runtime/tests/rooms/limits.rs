@@ -4,7 +4,8 @@ use futures::StreamExt as _;
 use headcount::{ClientError, Emitter, Error, Limits, RoomsError, Socket};
 
 use crate::backend::{Backend, Cluster};
-use crate::clients::{client, eventually, next, servers};
+use crate::clients::{client, next, servers};
+use crate::wait::until;
 
 cases! {
     what_cannot_be_is_refused_and_costs_nothing_else,
@@ -72,7 +73,7 @@ async fn a_socket_may_join_ten_thousand_rooms_and_a_room_may_have_ten_thousand_s
         socket
     };
     let mut crowd: Vec<Socket> = futures::stream::iter(0..10_000).map(enter).buffered(100).collect().await;
-    eventually("the other node has all", async || {
+    until("the other node has all", async || {
         there.all_rooms().await.unwrap().len() == 10_002 && there.size("crowded").await.unwrap() == 10_000
     })
     .await;
@@ -81,5 +82,5 @@ async fn a_socket_may_join_ten_thousand_rooms_and_a_room_may_have_ten_thousand_s
         assert_eq!(next(socket).await, "hello from a server");
     }
     drop((busy, crowd));
-    eventually("and nothing is left of it", async || there.all_rooms().await.unwrap().is_empty()).await;
+    until("and nothing is left of it", async || there.all_rooms().await.unwrap().is_empty()).await;
 }

@@ -53,3 +53,5 @@ mod server;
 mod socketio;
 #[cfg(feature = "redis")]
 mod stored;
+#[path = "../wait/mod.rs"]
+mod wait;

@@ -5,7 +5,8 @@ use std::time::Duration;
 use headcount::{Limits, Node, Rooms, Selection, SocketEvent};
 
 use crate::backend::Backend;
-use crate::clients::{client, eventually, is_quiet, next, servers};
+use crate::clients::{client, is_quiet, next, servers};
+use crate::wait::until;
 
 cases! {
     a_packet_reaches_the_chosen_sockets_of_all_nodes_once,
@@ -63,7 +64,7 @@ async fn packets_reach_a_node_whose_name_is_cut_on_the_wire() {
     let short = start("short", Vec::new()).await;
     let long = start("game-server-eu-west-1-7d9f8b6c5d-x2x9k", vec![short.me().addr.to_string()]).await;
     let rooms = [short.rooms("/").await.unwrap(), long.rooms("/").await.unwrap()];
-    eventually("they know each other", async || rooms.iter().all(|rooms| rooms.server_count() == 2)).await;
+    until("they know each other", async || rooms.iter().all(|rooms| rooms.server_count() == 2)).await;
     let mut alice = client(&rooms, 1, "alice", &["red"]).await;
     rooms[0].to("red").broadcast("hello").await.unwrap();
     assert_eq!(next(&mut alice).await, "hello from a server");

@@ -6,7 +6,8 @@ use futures::stream::FusedStream as _;
 use headcount::{HeadcountAdapter, Limits};
 use socketioxide::SocketIo;
 
-use crate::nodes::{nodes, until};
+use crate::nodes::nodes;
+use crate::wait::until;
 
 #[tokio::test]
 async fn acknowledgements_know_that_they_have_ended_right_after_the_last() {
@@ -23,7 +24,7 @@ async fn acknowledgements_know_that_they_have_ended_right_after_the_last() {
         hear.recv().await.expect("the server greets");
         clients.push((say, hear));
     }
-    until("the servers meet", || nodes.iter().all(|node| node.requests().nodes("socketio:/").len() == 2)).await;
+    until("the servers meet", async || nodes.iter().all(|node| node.requests().nodes("socketio:/").len() == 2)).await;
     // Once a client of the other server is the last, once this server's.
     for (id, order) in [(1, [0, 1, 2]), (2, [2, 1, 0])] {
         let mut acks = servers[0].emit_with_ack::<_, usize>("asked", &()).await.unwrap();

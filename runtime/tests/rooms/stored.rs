@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use headcount::{Limits, Node, Presence, SocketEvent};
 
 use crate::backend::{Backend, OverRedis};
-use crate::clients::{client, eventually, next, servers};
+use crate::clients::{client, next, servers};
 use crate::nodes::LONG;
 use crate::server::Server;
+use crate::wait::until;
 
 /// All sets whose key begins so, with their members.
 async fn sets(server: &Server, prefix: &str) -> BTreeMap<String, Vec<String>> {
@@ -56,7 +57,7 @@ async fn the_redis_has_the_sets_of_socket_io_redis_and_nothing_of_the_dead() {
         ("socket.io/chat#red", &["carol"]),
     ];
     let left = expected(&left);
-    eventually("bob is gone, and his room too", async || sets(&nodes.server, "socket.io").await == left).await;
+    until("bob is gone, and his room too", async || sets(&nodes.server, "socket.io").await == left).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -86,7 +87,7 @@ async fn sockets_hear_of_a_gap_after_a_lost_connection_and_go_on() {
         let event = tokio::time::timeout(LONG, socket.recv()).await.expect("a gap comes");
         assert!(matches!(event, Some(SocketEvent::Gap { missed: 0 })), "{event:?}");
     }
-    eventually("their rooms are written again", async || {
+    until("their rooms are written again", async || {
         rooms[2].sockets("red").await.is_ok_and(|sockets| sockets == ["alice", "bob"])
     })
     .await;

@@ -59,6 +59,13 @@ fn count(name: &str) -> HomedCommand {
     HomedCommand::Count { key: key(name), field: None, by: 1, seconds: None }
 }
 
+/// Increments a counter through `node` while only the nodes in `among` run.
+fn ticket(world: &mut World, node: usize, among: &[usize]) -> Option<Result<Answer>> {
+    let mut call = world.call(node, count("ticket"));
+    world.rounds_of(among, 20);
+    call.outcome()
+}
+
 fn value(text: &str) -> Answer {
     Answer::Value(key(text))
 }

@@ -11,12 +11,6 @@ fn cluster(nodes: usize, fleet_size: usize) -> World {
     world
 }
 
-fn ticket(world: &mut World, node: usize, among: &[usize]) -> Option<Result<Answer>> {
-    let mut call = world.call(node, count("ticket"));
-    world.rounds_of(among, 20);
-    call.outcome()
-}
-
 fn is_refused(outcome: Option<Result<Answer>>) -> bool {
     outcome.is_some_and(|outcome| matches!(outcome, Err(Error::TryAgain(TryAgain::NotCaughtUp { .. }))))
 }

@@ -16,12 +16,6 @@ fn fleet(others: usize) -> World {
     world
 }
 
-fn ticket(world: &mut World, node: usize, among: &[usize]) -> Option<Result<Answer>> {
-    let mut call = world.call(node, count("ticket"));
-    world.rounds_of(among, 20);
-    call.outcome()
-}
-
 #[test]
 fn game_servers_that_crash_never_count() {
     let mut world = fleet(4);
