@@ -1,6 +1,6 @@
-//! What presence costs, measured in one run: in process, between two nodes on loopback, in memory, and to repair.
+//! Replication between two nodes on loopback: latency, throughput, catching up and joining.
 //!
-//! `cargo bench -p headcount` prints one table. Machines are noisy: each rate is the median of several rounds, and the
+//! `cargo bench -p headcount --bench presence` prints one table. Machines are noisy: each rate is the median of several rounds, and the
 //! lines to compare stand in one run. Nothing here is a test; nothing fails because a machine is slow.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
@@ -8,30 +8,21 @@
 #[allow(dead_code)] // the other benchmarks use more of it
 mod measure;
 
-use std::hint::black_box;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use futures::FutureExt;
-use headcount::{ClusterKey, Event, LocalPresence, Node, Presence};
+use headcount::{ClusterKey, Event, Node, Presence};
 use headcount_cluster::{Incarnation, Member, NodeId, WallMs};
 use headcount_presence::core::State;
 use headcount_presence::{Limits, Owner};
-use measure::{MILLION, ROUNDS, median, millions, now, resident};
+use measure::{MILLION, ROUNDS, median, millions, now};
 
 /// Operations in a round.
 const ROUND: u64 = 200_000;
 
 fn main() {
-    // The bench runner passes flags of its own; the one that matters is ours.
-    if std::env::args().any(|arg| arg == "--member-bytes") {
-        println!("{}", member_bytes());
-        return;
-    }
     println!("headcount: {ROUND} operations a round, median of {ROUNDS} rounds\n");
-    in_process();
-    memory();
     repair();
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
@@ -45,97 +36,6 @@ fn main() {
 /// A name for the `n`-th of a few thousand items.
 fn name(n: u64) -> String {
     format!("player-{}", n % 4096)
-}
-
-/// Millions a second: the median over rounds of `threads` threads that each do a round of `work`.
-fn rate(threads: u64, work: impl Fn(u64) + Send + Sync) -> f64 {
-    let rounds = (0..ROUNDS)
-        .map(|_| {
-            let start = Instant::now();
-            std::thread::scope(|scope| {
-                for thread in 0..threads {
-                    let work = &work;
-                    scope.spawn(move || (0..ROUND).for_each(|n| work(thread * ROUND + n)));
-                }
-            });
-            millions(threads * ROUND, start.elapsed())
-        })
-        .collect();
-    median(rounds)
-}
-
-fn in_process() {
-    let names: Vec<String> = (0..4096).map(name).collect();
-    let names = &names;
-    let of = |n: u64| names[(n % 4096) as usize].as_str();
-    println!("in process, awaited, million operations a second    1 thread   2 threads");
-    let line = |what: &str, make: &dyn Fn() -> Box<dyn Fn(u64) + Send + Sync>| {
-        println!("  {what:<48}  {:>8.2}    {:>8.2}", rate(1, make()), rate(2, make()));
-    };
-    let fresh = LocalPresence::new;
-    line("hset", &|| {
-        let presence = fresh();
-        let names: Vec<String> = names.clone();
-        Box::new(move |n| drop(now(presence.hset("rooms", &names[(n % 4096) as usize], "lobby"))))
-    });
-    line("hget", &|| {
-        let presence = fresh();
-        let names: Vec<String> = names.clone();
-        (0..4096).for_each(|n| drop(now(presence.hset("rooms", of(n), "lobby"))));
-        Box::new(move |n| drop(black_box(now(presence.hget("rooms", &names[(n % 4096) as usize])))))
-    });
-    line("set", &|| {
-        let presence = fresh();
-        let names: Vec<String> = names.clone();
-        Box::new(move |n| drop(now(presence.set(&names[(n % 4096) as usize], "lobby"))))
-    });
-    line("get", &|| {
-        let presence = fresh();
-        let names: Vec<String> = names.clone();
-        (0..4096).for_each(|n| drop(now(presence.set(of(n), "lobby"))));
-        Box::new(move |n| drop(black_box(now(presence.get(&names[(n % 4096) as usize])))))
-    });
-    line("smembers of 1,000, unchanged since the last", &|| {
-        let presence = fresh();
-        (0..1000).for_each(|n| drop(now(presence.sadd("lobby", of(n)))));
-        Box::new(move |_| drop(black_box(now(presence.smembers("lobby")))))
-    });
-    line("sadd", &|| {
-        let presence = fresh();
-        let names: Vec<String> = names.clone();
-        Box::new(move |n| drop(now(presence.sadd("lobby", &names[(n % 4096) as usize]))))
-    });
-    line("incr", &|| {
-        let presence = fresh();
-        Box::new(move |_| drop(now(presence.incr("games"))))
-    });
-    line("publish to one local subscriber, and receive", &|| {
-        let presence = fresh();
-        let subscription = parking_lot::Mutex::new(now(presence.subscribe("chat")).expect("a subscription"));
-        Box::new(move |_| {
-            drop(now(presence.publish("chat", "hello all")));
-            drop(black_box(subscription.lock().recv().now_or_never()));
-        })
-    });
-    println!();
-}
-
-/// Bytes that a member of a large set takes above its own length. In a process of its own, so that nothing else counts.
-fn member_bytes() -> u64 {
-    let presence = LocalPresence::new();
-    let before = resident();
-    let mut own = 0;
-    for n in 0..MILLION {
-        let member = format!("player-{n}");
-        own += member.len() as u64;
-        drop(now(presence.sadd("lobby", &member)));
-    }
-    (resident() - before - own) / MILLION
-}
-
-fn memory() {
-    let bytes = measure::alone("--member-bytes");
-    println!("memory of a set of a million members: {bytes} bytes a member above its own length\n");
 }
 
 fn member(index: u64) -> Member {
