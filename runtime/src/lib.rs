@@ -162,7 +162,7 @@ pub mod backend {
     /// Redis backend: the presence API for teams that already run Redis and want to keep it.
     ///
     /// Keys, values and topics are stored as ordinary Redis data, so other programs can use them. Start with
-    /// [`RedisNode`] or [`RedisPresence`].
+    /// [`RedisNode`](crate::RedisNode) or [`RedisPresence`](crate::RedisPresence).
     pub mod redis {
         pub use crate::redis_backend::*;
         #[doc(hidden)] // former names
