@@ -138,26 +138,22 @@ async fn write(hub: Rc<Hub>, link: Link, mut writer: Writer) -> io::Result<()> {
             if link.outbox_mut().is_finished() {
                 return writer.shutdown().await;
             }
-            let left;
+            let mut left;
             (writer, left) = link.line().lend(writer).await;
             hub.count(|stats| {
                 stats.frames_out += left.frames;
                 stats.frames_out_by_callers += left.frames;
                 stats.bytes_out += left.bytes;
             });
-            writer.write_all(&left.unsent).await?;
-            writer.flush().await?;
+            writer = link.line().write_all(writer, &mut left.unsent, Bytes::new()).await?;
             continue;
         }
-        writer.write_all(&batch.bytes).await?;
-        if let Some(payload) = &batch.large {
-            writer.write_all(payload).await?;
-        }
-        writer.flush().await?;
+        let bytes = batch.len() as u64;
+        writer = link.line().write_all(writer, &mut batch.bytes, batch.large.take().unwrap_or_default()).await?;
         link.sent(hub.now());
         hub.count(|stats| {
             stats.frames_out += batch.frames;
-            stats.bytes_out += batch.len() as u64;
+            stats.bytes_out += bytes;
         });
         if link.outbox_mut().take_writable() {
             hub.events.emit(ClusterEvent::LinkWritable { peer: link.peer().origin() });

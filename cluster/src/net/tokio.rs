@@ -4,11 +4,15 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use futures::future::{BoxFuture, FutureExt};
 use socket2::SockRef;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, UdpSocket, lookup_host};
+use tokio::runtime::Handle;
 
 use super::{Datagrams, Listener, Network, Stream};
 
@@ -37,7 +41,7 @@ impl Network for TokioNetwork {
         async move {
             let stream = TcpStream::connect(addr).await?;
             stream.set_nodelay(true)?;
-            Ok(Box::new(stream) as Box<dyn Stream>)
+            Ok(Box::new(Connection(stream)) as Box<dyn Stream>)
         }
         .boxed()
     }
@@ -71,9 +75,46 @@ impl Listener for TcpListener {
         async move {
             let (stream, from) = Self::accept(self).await?;
             stream.set_nodelay(true)?;
-            Ok((Box::new(stream) as Box<dyn Stream>, from))
+            Ok((Box::new(Connection(stream)) as Box<dyn Stream>, from))
         }
         .boxed()
+    }
+}
+
+/// A TCP stream that another thread can write to while the stream's runtime is blocked.
+///
+/// Once the socket has been full, tokio attempts no write until its runtime has polled for readiness. A thread without a
+/// runtime therefore asks the socket itself.
+struct Connection(TcpStream);
+
+impl AsyncRead for Connection {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.0).poll_write(context, bytes);
+        if written.is_ready() || Handle::try_current().is_ok() {
+            return written;
+        }
+        match SockRef::from(&self.0).send(bytes) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Poll::Pending,
+            sent => Poll::Ready(sent),
+        }
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(context)
     }
 }
 
@@ -93,7 +134,23 @@ impl Datagrams for UdpSocket {
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read as _;
+
+    use tokio::io::AsyncWriteExt as _;
+
     use super::*;
+
+    #[test]
+    fn a_socket_that_was_full_is_written_although_its_runtime_does_not_run() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build().unwrap();
+        let mut near = runtime.block_on(TokioNetwork.connect(listener.local_addr().unwrap())).unwrap();
+        let (mut far, _) = listener.accept().unwrap();
+        let chunk = vec![0; 1 << 16];
+        let sent = (0..10_000).map_while(|_| near.write(&chunk).now_or_never()).map(Result::unwrap).sum();
+        far.read_exact(&mut vec![0; sent]).unwrap();
+        assert_eq!(near.write(b"x").now_or_never().unwrap().unwrap(), 1);
+    }
 
     #[test]
     fn a_small_send_buffer_is_enlarged_and_a_large_one_is_kept() {

@@ -21,6 +21,9 @@ use crate::core::State;
 const LOOKS: u32 = 4;
 /// Spin-loop iterations between two attempts: a microsecond or two.
 const PAUSES: u32 = 64;
+/// How long a direct write waits for the lock before it leaves the data to the actor. It holds the line meanwhile, which
+/// must stay available for heartbeats during a long command.
+const SEND_LOCK_WAIT: Duration = Duration::from_millis(5);
 
 /// The state, with the lock, clock and signals needed to use it from any thread.
 #[derive(Debug)]
@@ -64,6 +67,11 @@ impl Shared {
     /// Whether an actor processes expiry.
     pub(crate) fn is_attended(&self) -> bool {
         self.attended
+    }
+
+    /// The direct writers of all links. Does not take the state lock.
+    pub fn lines(&self) -> Vec<Arc<Line>> {
+        self.lines.lock().values().cloned().collect()
     }
 
     /// The time now.
@@ -143,7 +151,7 @@ impl Shared {
         let (line, mut has_rest) = (self.lines.lock().get(&to).cloned(), true);
         if let Some(line) = line {
             line.write(self.now(), || {
-                let mut state = self.lock();
+                let Some(mut state) = self.state.try_write_for(SEND_LOCK_WAIT) else { return Vec::new() };
                 let frames = state.poll_few(to);
                 has_rest = state.owes(to);
                 frames

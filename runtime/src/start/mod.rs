@@ -5,9 +5,11 @@
 //! - `joining`: binding the port, loading the data file and contacting the seeds
 //! - `runner`: the thread's main loop; `clients`: serving client requests
 //! - `outside`: the key file, HTTP and the Redis protocol, which a simulated node does not have
+//! - `keepalive`: link heartbeats while the node's thread is busy, which a simulated node does not have either
 
 mod clients;
 mod joining;
+mod keepalive;
 mod outside;
 mod runner;
 
@@ -23,6 +25,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use self::joining::{Joined, Joining};
+use self::keepalive::Keepalive;
 use self::outside::Outside;
 use self::runner::Runner;
 use crate::disk::{Folder, Writer};
@@ -100,6 +103,11 @@ async fn run(
     let (me, limits) = (cluster.me(), state.limits().clone());
     let gossip_interval = limits.gossip_interval;
     let shared = Shared::attended(state, cluster.clock());
+    let keepalive = outside.as_ref().map(|outside| Keepalive::start(Arc::clone(&shared), outside.heartbeat_interval));
+    let _keepalive = match keepalive.transpose() {
+        Ok(keepalive) => keepalive,
+        Err(error) => return drop(started.send(Err(NodeError::Thread(error.to_string())))),
+    };
     let (saver, _writing) = file.map(|file| Writer::spawn(me.node.clone(), Arc::clone(&shared), file)).unzip();
     let (tell, told) = mpsc::unbounded_channel();
     let exchange = Exchange::new(me.node.clone(), limits, Arc::new(Links(Arc::clone(&shared))));

@@ -3,6 +3,7 @@
 //! Only a node with its own thread has these, and their tasks end with that thread.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use headcount_cluster::{ClusterConfig, KeyMode, Keyring, Member};
 use tracing::warn;
@@ -15,6 +16,7 @@ pub(super) struct Outside {
     /// Whether other machines can reach the node.
     is_exposed: bool,
     keyring: Option<Arc<Keyring>>,
+    pub(super) heartbeat_interval: Duration,
 }
 
 /// The listeners that a leaving node closes before it completes its pending calls.
@@ -37,7 +39,7 @@ impl Doors {
 impl Outside {
     pub(super) fn new(config: Config, cluster: &ClusterConfig) -> Self {
         let is_exposed = !cluster.listen.ip().is_loopback() || !cluster.advertise.ip().is_loopback();
-        Self { config, is_exposed, keyring: cluster.keyring.clone() }
+        Self { config, is_exposed, keyring: cluster.keyring.clone(), heartbeat_interval: cluster.heartbeat_interval }
     }
 
     /// Starts these services, once the node is listening.

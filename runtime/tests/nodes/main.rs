@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)] // all of this is a test
 
 mod acknowledgement;
+mod busy;
 mod files;
 mod homes;
 mod keys;
