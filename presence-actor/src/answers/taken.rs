@@ -6,7 +6,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use foldhash::fast::FixedState;
-use headcount_cluster::Origin;
+use headcount_cluster::{Hlc, Origin};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
@@ -24,6 +24,13 @@ pub(crate) struct Take {
     pub(crate) fate: Option<Fate>,
 }
 
+impl Take {
+    /// Whether the element was removed without a call: by `LTRIM` or `LREM`, or by a pop that needed no confirmation.
+    fn is_without_call(&self) -> bool {
+        self.call.1 == 0
+    }
+}
+
 /// What a caller did with an element that was popped for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Fate {
@@ -38,7 +45,12 @@ pub(crate) enum Fate {
 pub(crate) struct TakenElements {
     /// A hash map, because every node looks it up three times for each pop and never iterates over it.
     takes: HashMap<ElementKey, SmallVec<[Take; 1]>, FixedState>,
+    /// The elements that were popped for a call, oldest first.
     in_order: VecDeque<ElementKey>,
+    /// The other elements. They have their own limit, so that one long `LTRIM` does not evict the pops of all queues.
+    without_call: VecDeque<ElementKey>,
+    /// The latest timestamp of an element whose record was evicted.
+    evicted_through: Option<Hlc>,
 }
 
 impl TakenElements {
@@ -47,7 +59,7 @@ impl TakenElements {
     pub(crate) fn note(&mut self, element: ElementKey, take: Take, kept: impl Fn(ElementKey) -> bool) -> bool {
         let takes = self.takes.entry(element).or_default();
         if takes.is_empty() {
-            self.in_order.push_back(element);
+            if take.is_without_call() { &mut self.without_call } else { &mut self.in_order }.push_back(element);
         }
         let is_noted = if let Some(known) = takes.iter_mut().find(|known| known.dot == take.dot) {
             known.fate = known.fate.or(take.fate);
@@ -58,16 +70,36 @@ impl TakenElements {
         } else {
             false
         };
+        if self.without_call.len() > MAX_TAKEN_ELEMENTS
+            && let Some(oldest) = self.without_call.pop_front()
+        {
+            if self.of(oldest).iter().all(Take::is_without_call) {
+                self.evict(oldest);
+            } else {
+                self.in_order.push_back(oldest);
+            }
+        }
         // Try two evictions for each insertion, to catch up on elements that were kept temporarily.
         for _ in 0..2 {
-            let Some(oldest) = self.in_order.pop_front_if(|_| self.takes.len() > MAX_TAKEN_ELEMENTS) else { break };
+            let is_full = self.in_order.len() > MAX_TAKEN_ELEMENTS;
+            let Some(oldest) = self.in_order.pop_front_if(|_| is_full) else { break };
             if kept(oldest) {
                 self.in_order.push_back(oldest);
             } else {
-                self.takes.remove(&oldest);
+                self.evict(oldest);
             }
         }
         is_noted
+    }
+
+    fn evict(&mut self, element: ElementKey) {
+        self.takes.remove(&element);
+        self.evicted_through = self.evicted_through.max(Some(element.stamp));
+    }
+
+    /// Whether there may have been a record of this element that was evicted.
+    pub(crate) fn may_have_evicted(&self, element: ElementKey) -> bool {
+        Some(element.stamp) <= self.evicted_through && self.of(element).is_empty()
     }
 
     pub(crate) fn of(&self, element: ElementKey) -> &[Take] {
@@ -83,8 +115,6 @@ impl TakenElements {
 
 #[cfg(test)]
 mod tests {
-    use headcount_cluster::Hlc;
-
     use super::*;
 
     #[test]
@@ -93,7 +123,7 @@ mod tests {
         let by = Origin(1);
         let mut note = |n: usize, is_kept: bool| {
             let element = ElementKey { position: n as i64, stamp: Hlc::default(), origin: by, seq: n as u64, index: 0 };
-            let take = Take { dot: Dot { origin: by, seq: n as u64 }, call: (by, n as u64), fate: None };
+            let take = Take { dot: Dot { origin: by, seq: n as u64 }, call: (by, n as u64 + 1), fate: None };
             taken.note(element, take, |_| is_kept);
             taken.takes.len()
         };

@@ -483,8 +483,11 @@ impl State {
     /// Processes an applied operation that may carry a reply, either to a local call or to another node's call, for
     /// which it is stored.
     pub(crate) fn note_homed_write(&mut self) {
-        let Some(HomedWrite { dot, taken, answered }) = self.replica.homed_write.take() else { return };
+        let Some(HomedWrite { dot, taken, answered, is_absent }) = self.replica.homed_write.take() else { return };
         let call = answered.as_ref().map(|answered| (answered.caller, answered.number));
+        if let Some(taken) = taken.as_ref().filter(|_| is_absent && call.is_some()) {
+            self.note_evicted_pop(taken.element);
+        }
         let back = taken.as_ref().map_or(Back::Nowhere, |taken| self.note_taken(taken.element, dot, call));
         let Some(Answered { caller, number, answer }) = answered else { return };
         let record = Record { dot, answer, taken };

@@ -125,6 +125,17 @@ impl State {
         back
     }
 
+    /// Handles a pop of an element that something else has already removed here. If the record of that removal may have
+    /// been evicted, a caller is assumed to have received the element, so that it is not delivered twice.
+    pub(super) fn note_evicted_pop(&mut self, element: ElementKey) {
+        let was_stored = self.origins.applied(element.origin) >= element.seq;
+        if was_stored && self.needs_confirmation() && self.homed.returning.taken.may_have_evicted(element) {
+            let origin = self.origin();
+            let take = Take { dot: Dot { origin, seq: 0 }, call: (origin, 0), fate: Some(Fate::Had) };
+            self.homed.returning.note(element, take);
+        }
+    }
+
     /// Schedules an element that was popped for a local call to be requeued at its original position.
     pub(super) fn put_back(&mut self, number: u64, key: Blob, value: Blob, back: Back, in_doubt: Option<Dot>) {
         let Back::Place(element) = back else { return };
@@ -300,6 +311,16 @@ impl State {
     #[cfg(test)]
     pub(crate) fn elements_in_doubt(&self) -> Vec<ElementKey> {
         self.homed.returning.doubts().map(|doubt| doubt.element).collect()
+    }
+
+    /// Records as many pops of other elements as are remembered, either all for calls or all without.
+    #[cfg(test)]
+    pub(crate) fn note_many_pops(&mut self, is_for_calls: bool) {
+        let origin = Origin(u64::MAX);
+        for seq in 1..=crate::limits::MAX_TAKEN_ELEMENTS as u64 {
+            let element = ElementKey { position: 0, stamp: headcount_cluster::Hlc::default(), origin, seq, index: 0 };
+            self.note_taken(element, Dot { origin, seq }, is_for_calls.then_some((origin, seq)));
+        }
     }
 
     #[cfg(test)]

@@ -27,6 +27,8 @@ pub(crate) struct HomedWrite {
     pub(crate) dot: Dot,
     pub(crate) taken: Option<Taken>,
     pub(crate) answered: Option<Answered>,
+    /// Whether it is another node's pop of an element that this node does not store.
+    pub(crate) is_absent: bool,
 }
 
 /// A local operation that erased entries that the version vector did not cover.
@@ -75,19 +77,21 @@ impl Replica {
         if erase.dots.iter().any(|(origin, seq)| self.origins.get(*origin).applied < *seq) {
             self.repeat_later(self.me, seq, &op);
         }
-        self.announce(Dot { origin: self.origin(), seq }, &op, now);
+        self.announce(Dot { origin: self.origin(), seq }, &op, false, now);
     }
 
     /// Applies the next operation of another origin. `raw` is its encoded form.
     pub(crate) fn apply(&mut self, author: OriginIx, seq: u64, op: &Op<'_>, raw: &[u8], now: WallMs) {
         self.tell_expired(now);
         let erase = self.resolve(author, seq, &op.action);
+        let rows = self.keyspace.ledger.rows();
         self.keyspace.apply(op, &erase, Effect::Whole, &self.origins);
+        let is_absent = matches!(op.action, Action::Take { .. }) && self.keyspace.ledger.rows() == rows;
         self.origins.advance(author, seq).log.append(seq, self.life.round(), |bytes| bytes.extend_from_slice(raw));
         if let Some(journal) = &mut self.journal {
             journal.add_op(self.origins.name(author), seq, |bytes| bytes.extend_from_slice(raw));
         }
-        self.announce(Dot { origin: self.origins.name(author), seq }, op, now);
+        self.announce(Dot { origin: self.origins.name(author), seq }, op, is_absent, now);
     }
 
     /// Stores an operation that erased entries that the version vector does not cover yet, so that it can be repeated.
@@ -98,10 +102,10 @@ impl Replica {
     }
 
     /// Notifies watchers of an applied operation, and records any pop or reply that it carries.
-    fn announce(&mut self, dot: Dot, op: &Op<'_>, now: WallMs) {
+    fn announce(&mut self, dot: Dot, op: &Op<'_>, is_absent: bool, now: WallMs) {
         let taken = op.action.taken();
         if taken.is_some() || op.answers.is_some() {
-            self.homed_write = Some(HomedWrite { dot, taken, answered: op.answers.as_deref().cloned() });
+            self.homed_write = Some(HomedWrite { dot, taken, answered: op.answers.as_deref().cloned(), is_absent });
         }
         self.tell_watchers(Some(dot.origin), now);
     }

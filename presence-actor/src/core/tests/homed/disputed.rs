@@ -143,6 +143,41 @@ fn an_element_that_neither_caller_was_given_goes_back_once() {
     }
 }
 
+/// Each caller must still learn that the other one did not receive the element.
+#[test]
+fn a_long_trim_does_not_evict_the_records_of_pops() {
+    let mut disputed = Disputed::between([1, 3]);
+    for home in [0, 4] {
+        disputed.world.nodes[home].note_many_pops(false);
+    }
+    disputed.rest();
+    assert_eq!(disputed.left(), ["a"]);
+}
+
+#[test]
+fn a_delivered_element_is_not_requeued_after_the_record_of_its_pop_was_evicted() {
+    for is_for_calls in [false, true] {
+        let (mut world, name, first) = popped_unheard(0, &["a"]);
+        world.isolate(0);
+        world.give_up(0, first);
+        let_next_home_serve(&mut world);
+        let mut second = world.call(3, pop(&name));
+        rounds_among(&mut world, &OTHERS);
+        assert_eq!(second.outcome(), Some(Ok(value("a"))));
+        rounds_among(&mut world, &OTHERS);
+        for node in OTHERS {
+            world.nodes[node].note_many_pops(is_for_calls);
+            // So many operations also displace the pop from the log, and the first home catches up by a snapshot.
+            world.nodes[node].replica.limits.oplog_bytes = 0;
+        }
+        rounds_among(&mut world, &OTHERS);
+        bring_back(&mut world);
+        assert!(world.nodes[0].stats().snapshots_loaded > 0);
+        assert!(world.elements(0, &name).is_empty(), "it was given to 3; evicted by calls: {is_for_calls}");
+        world.assert_at_rest();
+    }
+}
+
 /// It is not enough that more than half of the nodes have the pop: the next home may not have heard of it, and give the
 /// element to another caller.
 #[test]
