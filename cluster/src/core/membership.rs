@@ -690,6 +690,21 @@ mod tests {
         assert!(fence.contains(member("b", 1).origin()));
     }
 
+    /// The layer above keeps its own record of Gone origins, and reports one that is announced as Up.
+    #[test]
+    fn an_incarnation_that_was_evicted_from_the_fence_is_fenced_again_when_it_is_reported() {
+        let mut world = World::new();
+        let evicted = member("b", 1);
+        world.core.handle_declared_gone(evicted.origin(), GoneReason::GraceOver);
+        for incarnation in 0..MAX_FENCED as u64 {
+            world.core.handle_declared_gone(member("c", incarnation).origin(), GoneReason::Left);
+        }
+        assert_eq!(world.see(std::slice::from_ref(&evicted)), [Up(evicted.clone())]);
+        world.core.handle_declared_gone(evicted.origin(), GoneReason::Reported);
+        assert_eq!(world.see(std::slice::from_ref(&evicted)), [Gone(evicted.clone(), GoneReason::Reported)]);
+        assert!(world.core.returned().eq([&evicted]), "it is told to take a new incarnation");
+    }
+
     #[derive(Debug, Clone)]
     enum Step {
         See(Vec<(u8, u64, bool)>),
