@@ -35,6 +35,8 @@ struct Overview {
     /// Zero if not set.
     fleet_size: usize,
     waits_for_fleet: bool,
+    /// Whether the node refuses atomic commands because no majority votes.
+    lacks_majority: bool,
     /// The time since the node last rejected a connection because of its key, name or settings.
     refused_seconds_ago: Option<u64>,
     stats: NodeStats,
@@ -96,6 +98,7 @@ fn overview(node: &Node) -> Bytes {
         is_ready: node.is_ready(),
         fleet_size: node.exchange.limits().fleet_size,
         waits_for_fleet: node.shortfall().is_some(),
+        lacks_majority: node.shared.read(|state, _| state.lacks_majority()),
         refused_seconds_ago: node.view.refused_at.lock().map(|at| at.elapsed().as_secs()),
         stats: node.stats(),
         troubles: troubles.collect(),

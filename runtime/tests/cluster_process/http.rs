@@ -104,6 +104,20 @@ fn the_metrics_have_the_resident_size_and_with_a_data_dir_the_free_space() {
     assert!(gauge(&without, "headcount_resident_memory_bytes").unwrap() > before + 5_000_000);
 }
 
+#[test]
+fn the_overview_reports_that_no_majority_votes_although_the_node_is_ready() {
+    let address = free_address();
+    let majority = ["--home-requires", "majority", "--voters", "a,b"];
+    let first = Plan::new("a").flags(&majority);
+    let mut a = first.clone().flags(&["--http", &address]).start();
+    assert!(a.ask("HOMED INCR n")[0].contains("TRYAGAIN"));
+    assert_eq!(json(&address, "/overview")["lacks_majority"], true);
+    assert_eq!(get(&address, "/ready", "").0, 200);
+    let _b = Plan::new("b").flags(&majority).seeds([&first]).start();
+    a.eventually_shows("HOMED INCRBY n 0", &["(integer) 0"]);
+    assert_eq!(json(&address, "/overview")["lacks_majority"], false);
+}
+
 fn json(address: &str, path: &str) -> serde_json::Value {
     let (status, text) = get(address, path, "");
     assert_eq!(status, 200, "{path}: {text}");

@@ -231,6 +231,11 @@ impl State {
         !self.is_loading() && (2 * known > voters.len() || knows_all)
     }
 
+    /// Whether atomic commands are refused because a majority is required and does not vote.
+    pub fn lacks_majority(&self) -> bool {
+        self.check_majority().is_err()
+    }
+
     /// Fails immediately if a majority is required and unavailable.
     pub(crate) fn check_majority(&self) -> Result<(), Error> {
         if !self.readiness.is_ready() || !self.requires_majority() {
