@@ -46,6 +46,13 @@ impl Blob {
     /// Bytes that need no allocation.
     pub(crate) const INLINE: usize = 15;
 
+    /// The heap memory that a blob of `length` bytes uses, in bytes.
+    pub fn heap_bytes(length: usize) -> usize {
+        /// The stored length, the reference count and the allocator's overhead.
+        const ALLOCATION: usize = 32;
+        if length > Self::INLINE { length + ALLOCATION } else { 0 }
+    }
+
     /// Replaces the contents, in place if both are inline, or if the length is the same and no clone shares them.
     pub(crate) fn assign(&mut self, bytes: &[u8]) {
         match (&mut self.0, LENGTHS.get(bytes.len())) {

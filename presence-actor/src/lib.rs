@@ -10,7 +10,7 @@
 //!   levels
 //! - `home_requires`, [`limits`], `portions`: settings, limits and batch sizes; [`stats`]: metrics; `life`: the node's
 //!   running time
-//! - `raw`, `blob`, `few`, `rows`: compact byte strings and collections
+//! - `raw`, `blob`, `few`, `rows`, `small_map`: compact byte strings and collections
 //! - `busiest`: the most frequently used names
 //! - `dot`, `element`, `answers/`, `op`: replicated operations, and the atomic command results that they may carry
 //! - [`pubsub`]: topics, patterns, interest, subscriptions; [`checks`]: command validation that needs no stored data
@@ -55,6 +55,7 @@ pub mod pubsub;
 mod raw;
 pub mod reply;
 mod rows;
+mod small_map;
 pub mod stats;
 mod store;
 mod told;
@@ -73,6 +74,7 @@ pub mod door {
     pub use crate::pubsub::glob::matches;
     pub use crate::pubsub::listener::{Listener, Passing, SHARD_PREFIX};
     pub use crate::pubsub::topics::SubscriptionId;
+    pub use crate::store::index_memory::IndexMemory;
 }
 
 pub use crate::core::homed::quorum::ForgetError;

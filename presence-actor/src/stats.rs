@@ -9,7 +9,7 @@ pub struct Stats {
     pub keys: usize,
     /// Gauge: entries of all keys, including hidden ones.
     pub rows: usize,
-    /// Gauge: bytes used by keys and entries, by the node's own accounting; limited by `max_memory_bytes`.
+    /// Gauge: bytes used by keys, entries and indexes, by the node's own accounting; limited by `max_memory_bytes`.
     pub memory_bytes: usize,
     /// Gauge: the limit of `memory_bytes`.
     pub memory_limit: usize,

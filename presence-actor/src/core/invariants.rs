@@ -10,20 +10,21 @@
 //! 8. The indexes of Gone origins, origins that have written, and ready peers are exact.
 //! 9. The view used to choose home nodes matches the peers' state, unless an update is pending.
 //! 10. A register's cached value and expiry match its entries.
-//! 11. The length of a set, hash or list is the number of its visible entries.
+//! 11. The length of a set, hash or list is the number of its visible entries, and likewise for the keyspace.
 
 #![cfg(test)]
 
-use headcount_cluster::Origin;
+use headcount_cluster::{Origin, WallMs};
 
 use super::State;
 use crate::blob::Blob;
 use crate::dot::OriginIx;
 use crate::origin::{OriginState, Origins};
 use crate::store::authors::Standing;
+use crate::store::cost;
 use crate::store::entry::Entry;
 use crate::store::ledger::{Ledger, Slot};
-use crate::store::register::{Content, Register};
+use crate::store::register::{Content, Desk, Register};
 
 impl State {
     pub(crate) fn check_invariants(&self) {
@@ -35,6 +36,8 @@ impl State {
         self.check_ledger(&book);
         self.check_indices(&book);
         self.check_lists();
+        let keys = self.replica.keys(WallMs(0));
+        assert_eq!(keys.len(), keys.iter().count(), "(11) keys");
         for (_, state) in self.origins.iter() {
             if let Some(first) = state.log.first() {
                 assert!(first <= state.applied, "(3) {:?}", state.origin);
@@ -134,12 +137,13 @@ fn indices(origins: &Origins) -> impl Iterator<Item = OriginIx> {
 /// Adds all entries of a key to a ledger.
 fn enter(book: &mut Ledger, key: &Blob, entry: &Entry) {
     book.key_added(key);
-    enter_register(book, key, Slot::String, entry.string());
+    book.cost_changed(0, cost::of_containers(entry));
+    enter_register(book, key, None, entry.string());
     for (member, tags) in entry.set().into_iter().flat_map(|set| set.rows.iter()) {
         tags.iter().for_each(|tag| book.added(key, Slot::Member(member), tag, 0));
     }
     for (field, register) in entry.hash().into_iter().flat_map(|hash| hash.rows.iter()) {
-        enter_register(book, key, Slot::Field(field), register);
+        enter_register(book, key, Some(field), register);
     }
     for (name, element) in entry.list().into_iter().flat_map(|list| &list.elements) {
         book.added(key, Slot::Element(name), &element.tag(name), element.value.len());
@@ -147,6 +151,7 @@ fn enter(book: &mut Ledger, key: &Blob, entry: &Entry) {
     entry.expiry().iter().for_each(|row| book.added(key, Slot::Expiry, &row.tag, 0));
 }
 
-fn enter_register(book: &mut Ledger, key: &Blob, slot: Slot<'_>, register: &Register) {
-    register.rows.iter().for_each(|row| book.added(key, slot, &row.tag, row.content().bytes()));
+fn enter_register(book: &mut Ledger, key: &Blob, field: Option<&[u8]>, register: &Register) {
+    let mut desk = Desk { key, field, ledger: book, spent: None };
+    register.rows.iter().for_each(|row| desk.added(row));
 }

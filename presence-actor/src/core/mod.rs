@@ -261,7 +261,7 @@ impl State {
         Stats {
             keys: self.keyspace.keys.len(),
             rows: self.keyspace.ledger.rows(),
-            memory_bytes: self.keyspace.ledger.bytes(),
+            memory_bytes: self.keyspace.ledger.bytes_with_indexes(),
             memory_limit: self.limits.max_memory_bytes,
             owned_rows,
             type_conflicts: self.keyspace.type_conflicts(),

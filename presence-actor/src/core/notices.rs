@@ -93,7 +93,7 @@ impl State {
     }
 
     fn notice_memory(&mut self) {
-        let (used, limit) = (self.keyspace.ledger.bytes(), self.limits.max_memory_bytes);
+        let (used, limit) = (self.keyspace.ledger.bytes_with_indexes(), self.limits.max_memory_bytes);
         let is_over = |per_cent: usize| used / 100 >= limit / 100 * per_cent / 100;
         let memory = match self.notices.memory {
             _ if used > limit => Memory::Full,

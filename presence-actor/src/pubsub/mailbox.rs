@@ -113,6 +113,12 @@ impl<E: Lossy> Mailbox<E> {
         queue.missed = 0;
     }
 
+    /// Frees spare capacity, except for a few events.
+    pub(crate) fn shrink(&self) {
+        const KEPT_EVENTS: usize = 16;
+        self.queue.lock().events.shrink_to(KEPT_EVENTS);
+    }
+
     /// Closes the queue. Events that are already queued are still delivered.
     pub fn close(&self) {
         let mut queue = self.queue.lock();

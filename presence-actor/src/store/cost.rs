@@ -2,24 +2,38 @@
 //!
 //! The figure is estimated from the sizes of the data, not measured at the allocator. It is therefore the same on every
 //! node and for every order of writes, costs one addition, and returns to zero when everything is removed. The
-//! benchmark compares it with the process's actual memory use.
+//! long test `large_data` compares it with the resident size of a process for each shape of data. The constants include
+//! the allocator's overhead and the usual spare capacity of tables and trees.
 
+use super::entry::Entry;
 use super::ledger::Slot;
+use super::register::{Content, ValueExpiry};
 use crate::blob::Blob;
 
 /// A key, with room for a string.
 const KEY: usize = 62;
-const MEMBER: usize = 53;
+/// A member, and part of its entry in the cached member list, which exists only once the set has been read.
+const MEMBER: usize = 64;
 const FIELD: usize = 72;
 const ELEMENT: usize = 110;
-const EXPIRY: usize = 200;
+/// The row of an `EXPIRE` or `PERSIST`, with the larger representation of its key.
+const EXPIRY: usize = 112;
+/// A key's entries in the two indexes of the deadline queue.
+const DEADLINE: usize = 85;
+/// The out-of-line part of a counter contribution, or of a value with an expiry.
+const BOXED: usize = 48;
+/// An empty set or hash.
+const TABLE: usize = 128;
+/// An empty list.
+const LIST: usize = 64;
+/// The vector of a string that has several rows, and each row in it.
+const ROW_VECTOR: usize = 64;
+const ROW: usize = 40;
 const TOMBSTONE: usize = 53;
 /// A row of a string beyond its key.
 const STRING: usize = 10;
 /// A place in the index of an owner's rows.
 const OWNED: usize = 110;
-/// The overhead of a heap-allocated byte string: its length, its reference count and the allocation itself.
-const ALLOCATION: usize = 32;
 
 /// The cost of a value of `bytes` bytes, beyond a row's inline storage.
 pub(super) fn of_value(bytes: usize) -> usize {
@@ -41,13 +55,29 @@ pub(super) fn of_row(key: &[u8], slot: Slot<'_>, is_owned: bool, value: usize) -
         Slot::Member(member) => (MEMBER, heap(member.len())),
         Slot::Field(field) => (FIELD, heap(field.len())),
         Slot::Element(_) => (ELEMENT, 0),
-        Slot::Expiry => (EXPIRY, heap(key.len())),
+        Slot::Expiry => (EXPIRY + DEADLINE, heap(key.len())),
     };
     let owned = if is_owned { OWNED + heap(key.len()) + name } else { 0 };
     row + name + of_value(value) + owned
 }
 
+/// What the content of a string's or field's row costs in addition to [`of_row`].
+pub(super) fn of_content(key: &[u8], content: Content<'_>) -> usize {
+    match content {
+        Content::Value { expiry: ValueExpiry::Never, .. } => 0,
+        Content::Value { expiry: ValueExpiry::Superseded, .. } | Content::Count(_) => BOXED,
+        Content::Value { expiry: ValueExpiry::At(_), .. } => BOXED + DEADLINE + heap(key.len()),
+    }
+}
+
+/// The cost of a key's containers, without the rows in them.
+pub(crate) fn of_containers(entry: &Entry) -> usize {
+    let rows = entry.string().rows.len();
+    let string = if rows > 1 { ROW_VECTOR + rows * ROW } else { 0 };
+    string + entry.set().map_or(0, |_| TABLE) + entry.hash().map_or(0, |_| TABLE) + entry.list().map_or(0, |_| LIST)
+}
+
 /// Bytes beyond those that a row has room for.
 fn heap(bytes: usize) -> usize {
-    if bytes > Blob::INLINE { bytes + ALLOCATION } else { 0 }
+    Blob::heap_bytes(bytes)
 }

@@ -417,13 +417,13 @@ impl Entry {
     }
 
     /// Marks the expiry of the observed values as superseded by an expiry row.
-    pub(crate) fn supersede_value_expiry(&mut self, erase: &Erase<'_>) {
+    pub(crate) fn supersede_value_expiry(&mut self, key: &[u8], erase: &Erase<'_>, ledger: &mut Ledger) {
         if self.string().is_empty() {
             return;
         }
         for row in self.string_mut().rows.iter_mut() {
             if erase.covers(&row.tag) {
-                row.supersede_expiry();
+                row.supersede_expiry(key, ledger);
             }
         }
     }

@@ -72,7 +72,9 @@ impl Deadlines {
         }
         if let Some(at) = at {
             self.by_key.insert(key, at);
-            self.by_time.insert((at, key.into()));
+            // Both indexes share the allocation of a long key.
+            let stored = (key.len() > Blob::INLINE).then(|| self.by_key.get_key_value(key)).flatten();
+            self.by_time.insert((at, stored.map_or_else(|| key.into(), |(key, _)| key.clone())));
         }
     }
 

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use headcount_cluster::{Hlc, WallMs};
 
 use super::authors::Authors;
+use super::cost;
 use super::digest::Digest;
 use super::entry::Entry;
 use super::erase::Erase;
@@ -207,7 +208,7 @@ impl Keyspace {
     ) {
         self.change(key, authors, |entry, ledger, _| {
             entry.drop_expiry(key, |row| erase.covers(&row.tag), ledger);
-            entry.supersede_value_expiry(erase);
+            entry.supersede_value_expiry(key, erase, ledger);
             if effect == Effect::Erasure {
                 return;
             }
@@ -288,8 +289,10 @@ impl Keyspace {
         if !self.awaited.is_empty() && self.awaited.contains(key) {
             self.arrived.push(key.into());
         }
+        let containers = cost::of_containers(entry);
         change(entry, &mut self.ledger, self.keep_spent.then_some(&mut self.spent));
         entry.tidy();
+        self.ledger.cost_changed(containers, cost::of_containers(entry));
         let deadline = entry.deadline(authors);
         if had_deadline || deadline.is_some() {
             self.deadlines.set(key, deadline.map(|deadline| deadline.at));

@@ -5,8 +5,11 @@
 //! `core/invariants.rs` checks that it agrees with the rows.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use super::cost;
+use super::index_memory::IndexMemory;
 use crate::blob::Blob;
 use crate::dot::{OriginIx, Owner, Tag};
 use crate::element::ElementKey;
@@ -39,6 +42,8 @@ pub(crate) type Places = BTreeMap<(Blob, OwnedSlot), u32>;
 pub(crate) struct Ledger {
     rows: usize,
     bytes: usize,
+    /// The sum of all [`IndexMemory`] values.
+    index_bytes: Arc<AtomicUsize>,
     reserved_keys: usize,
     /// By the origin's index.
     rows_of: Vec<usize>,
@@ -58,6 +63,20 @@ impl Ledger {
     /// The bytes accounted to keys and rows.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// The bytes accounted to keys, rows and this node's sorted indexes.
+    pub(crate) fn bytes_with_indexes(&self) -> usize {
+        self.bytes + self.index_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn index_memory(&self) -> IndexMemory {
+        IndexMemory::new(&self.index_bytes)
+    }
+
+    /// Records that something other than a row or a key has changed its [`cost`].
+    pub(crate) fn cost_changed(&mut self, before: usize, after: usize) {
+        self.bytes = self.bytes + after - before;
     }
 
     pub(crate) fn key_added(&mut self, key: &[u8]) {
@@ -136,6 +155,16 @@ impl Ledger {
     /// All places of an origin's owned rows.
     pub(crate) fn places_of(&self, origin: OriginIx) -> impl Iterator<Item = &(Blob, OwnedSlot)> {
         self.owned.range((origin, Owner::SHARED)..=(origin, Owner(u32::MAX))).flat_map(|(_, places)| places.keys())
+    }
+
+    /// The keys in which the selected origins have ephemeral rows, once for each owner. Does not visit every row.
+    pub(crate) fn keys_owned_by(&self, is_selected: impl Fn(OriginIx) -> bool) -> impl Iterator<Item = &Blob> {
+        let selected = self.owned.iter().filter(move |((origin, _), _)| is_selected(*origin));
+        selected.flat_map(|(_, places)| {
+            // `OwnedSlot::String` sorts first within a key.
+            let previous = |key: &&Blob| Some(&places.range(..((*key).clone(), OwnedSlot::String)).next_back()?.0.0);
+            std::iter::successors(places.keys().next_back().map(|(key, _)| key), previous)
+        })
     }
 
     /// The owners of an origin that have rows.

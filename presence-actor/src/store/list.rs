@@ -5,9 +5,6 @@
 //! Concurrent pushes get the same position and are ordered by timestamp and origin. The elements of one push stay
 //! together, as they would on a single node.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
-
 use headcount_cluster::{Hlc, Origin};
 
 use super::authors::Authors;
@@ -17,6 +14,7 @@ use crate::blob::Blob;
 use crate::dot::{OriginIx, Owner, Tag};
 use crate::element::{ElementKey, End};
 use crate::limits::MAX_POSITION;
+use crate::small_map::SmallMap;
 
 #[derive(Debug)]
 pub(crate) struct Element {
@@ -33,7 +31,7 @@ impl Element {
 
 #[derive(Debug, Default)]
 pub(crate) struct List {
-    pub(crate) elements: BTreeMap<ElementKey, Element>,
+    pub(crate) elements: SmallMap<ElementKey, Element>,
     counts: OwnerCounts,
 }
 
@@ -75,8 +73,7 @@ impl List {
 
     /// The stored elements after one; all when none is given.
     pub(crate) fn after(&self, name: Option<ElementKey>) -> impl Iterator<Item = (&ElementKey, &Element)> {
-        use std::ops::Bound::{Excluded, Unbounded};
-        self.elements.range((name.map_or(Unbounded, Excluded), Unbounded))
+        self.elements.after(name)
     }
 
     /// The latest write that readers see; decides between types.
@@ -86,10 +83,10 @@ impl List {
 
     /// Adds an element. An existing element with the same key is kept, whatever its origin.
     pub(crate) fn add(&mut self, key: &[u8], name: ElementKey, element: Element, ledger: &mut Ledger) {
-        if let Entry::Vacant(place) = self.elements.entry(name) {
-            let tag = element.tag(&name);
-            ledger.added(key, Slot::Element(&name), &tag, element.value.len());
-            place.insert(element);
+        let tag = element.tag(&name);
+        let bytes = element.value.len();
+        if self.elements.insert_new(name, element) {
+            ledger.added(key, Slot::Element(&name), &tag, bytes);
             self.counts.replace(&Owners::new(), self.counts.owners([tag]));
             if self.counts.is_due(self.elements.len()) {
                 self.recount();

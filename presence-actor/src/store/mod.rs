@@ -8,11 +8,12 @@
 pub(crate) mod authors;
 pub(crate) mod before;
 pub(crate) mod change;
-mod cost;
+pub(crate) mod cost;
 pub(crate) mod digest;
 pub(crate) mod entry;
 pub(crate) mod erase;
 pub(crate) mod expiry;
+pub(crate) mod index_memory;
 pub(crate) mod keyspace;
 pub(crate) mod ledger;
 pub(crate) mod list;

@@ -10,6 +10,7 @@ use std::borrow::Cow;
 use headcount_cluster::{Hlc, Origin, WallMs};
 
 use super::authors::Authors;
+use super::cost;
 use super::erase::Erase;
 use super::ledger::{Ledger, Slot};
 use super::spent::{Spent, SpentCount, SpentKey};
@@ -112,7 +113,8 @@ impl Row {
     }
 
     /// Marks a value's expiry as superseded by an expiry row.
-    pub(crate) fn supersede_expiry(&mut self) {
+    pub(crate) fn supersede_expiry(&mut self, key: &[u8], ledger: &mut Ledger) {
+        let before = cost::of_content(key, self.content());
         match &mut self.held {
             Held::Lasting(value) => {
                 let value = std::mem::take(value);
@@ -121,6 +123,7 @@ impl Row {
             Held::Value(held) => held.1 = ValueExpiry::Superseded,
             Held::Count(_) => {}
         }
+        ledger.cost_changed(before, cost::of_content(key, self.content()));
     }
 }
 
@@ -170,11 +173,13 @@ impl Desk<'_> {
     pub(crate) fn added(&mut self, row: &Row) {
         let slot = self.field.map_or(Slot::String, Slot::Field);
         self.ledger.added(self.key, slot, &row.tag, row.content().bytes());
+        self.ledger.cost_changed(0, cost::of_content(self.key, row.content()));
     }
 
     pub(crate) fn removed(&mut self, row: &Row) {
         let slot = self.field.map_or(Slot::String, Slot::Field);
         self.ledger.removed(self.key, slot, &row.tag, row.content().bytes());
+        self.ledger.cost_changed(cost::of_content(self.key, row.content()), 0);
     }
 
     fn spent(&mut self, row: &Row) {

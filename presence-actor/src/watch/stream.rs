@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt};
+use headcount_cluster::WallMs;
 use tokio::time::Sleep;
 
 use crate::core::State;
@@ -61,6 +62,19 @@ impl Watch {
     pub fn current(&mut self) -> Result<Vec<Change>> {
         let shared = self.shared.upgrade().ok_or(Error::Closed)?;
         shared.write(|state, now| state.replica.watched_now(&self.selector, &self.mailbox, now))
+    }
+
+    /// Like [`current`](Self::current), but `read` copies what it needs directly from the state.
+    #[doc(hidden)]
+    pub fn current_with<T>(&mut self, read: impl FnOnce(&State, WallMs) -> T) -> Result<T> {
+        let shared = self.shared.upgrade().ok_or(Error::Closed)?;
+        shared.write(|state, now| state.replica.restart_watch(&self.mailbox, now).map(|()| read(state, now)))
+    }
+
+    /// Frees the queue capacity that a burst of changes has left behind.
+    #[doc(hidden)]
+    pub fn shrink_queue(&mut self) {
+        self.mailbox.shrink();
     }
 
     /// Waits for the next expiry that this watch must process itself. Ready once its deadline has passed.

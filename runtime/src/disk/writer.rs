@@ -153,7 +153,7 @@ impl Writer {
 
     fn wants_new_file(&self) -> bool {
         let DataFile { length, checkpoint_bytes, .. } = self.file;
-        let (memory_bytes, is_leaving) = self.shared.read(|state, _| (state.memory_bytes() as u64, state.is_closed()));
+        let (memory_bytes, is_leaving) = self.shared.read(|state, _| (state.data_bytes() as u64, state.is_closed()));
         if is_leaving {
             return self.failure.is_some();
         }
@@ -219,7 +219,7 @@ impl Writer {
 
     async fn write_next(&mut self, mut checkpoint: Checkpoint) -> io::Result<()> {
         let shared = Arc::clone(&self.shared);
-        let memory_bytes = shared.read(|state, _| state.memory_bytes() as u64);
+        let memory_bytes = shared.read(|state, _| state.data_bytes() as u64);
         let beginning = self.file.beginning.clone();
         let (mut length, mut meanwhile) = (beginning.len() as u64, Vec::new());
         self.carry_out(vec![Step::Discard, Step::Append(Which::Next, 0, beginning)]).await?;

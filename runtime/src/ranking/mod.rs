@@ -9,7 +9,6 @@ mod index;
 use std::fmt;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use headcount_presence::integer::integer;
 use headcount_presence::{Error, Presence as _};
 use tokio::sync::OnceCell;
@@ -64,7 +63,7 @@ impl Ranking {
     /// Returns a player and up to `count` neighbours on each side. Empty if the player is not on the leaderboard.
     pub fn around(&self, player: &str, count: usize) -> Vec<Ranked> {
         let around = |order: &Order| {
-            let at = order.position_of(self.points(player)?, Bytes::copy_from_slice(player.as_bytes()))?;
+            let at = order.position_of(self.points(player)?, player.as_bytes())?;
             Some(order.stretch(at.saturating_sub(count), count.saturating_add(at.min(count) + 1)))
         };
         // Retry, because the player's points may change between reading the index and reading the hash.

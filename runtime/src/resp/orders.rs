@@ -49,7 +49,7 @@ impl Orders {
         if let Some(Some(kept)) = self.0.lock().get(key).and_then(|(follower, _)| follower.read_at_once(if_whole)) {
             return Ok(kept);
         }
-        let scored = hash.iter().map(|(member, value)| Ok((score_of(&value)?, Bytes::copy_from_slice(member))));
+        let scored = hash.iter().map(|(member, value)| Ok((score_of(&value)?, member.into())));
         Ok(read(&scored.collect::<Outcome<Order>>()?))
     }
 

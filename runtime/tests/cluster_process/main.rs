@@ -14,6 +14,7 @@
 //! - `demo`: the other task of the program
 //! - `emit`: a packet to sockets
 //! - `keys`: clusters that take only those who have a key
+//! - `large_data`: memory use, and commands on very large keys
 //! - `log`: what is said of dead nodes
 //! - `restarts`: a fleet is restarted in turn under load
 //! - `switched_off`: all nodes end at once, and start from their files
@@ -47,6 +48,8 @@ mod http;
 mod import;
 mod joining;
 mod keys;
+#[cfg(all(feature = "resp", target_os = "linux"))]
+mod large_data;
 mod log;
 #[path = "../../../cluster/tests/ports/mod.rs"]
 mod ports;

@@ -177,6 +177,12 @@ impl Node {
         Self { plan, child, stdin, stdout, log, log_reader: Some(log_reader), messages: VecDeque::new(), asked: 0 }
     }
 
+    /// The process ID.
+    #[cfg(all(feature = "resp", target_os = "linux"))]
+    pub(crate) fn id(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Waits for the line that says that the node is ready.
     pub(crate) fn ready(&mut self) -> String {
         let line = self.line();

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use headcount::{DiskError, Node, NodeBuilder, NodeError, Presence as _, SaveError, Ttl};
+use headcount::{Config, DiskError, Error, Node, NodeBuilder, NodeError, Presence as _, SaveError, Ttl};
 
 const PATIENCE: Duration = Duration::from_mins(1);
 
@@ -52,6 +52,37 @@ async fn a_file_of_version_1_opens_whole() {
         assert_eq!(presence.get(key("deleted")).await.unwrap(), None);
         assert_eq!(presence.get(key("owned")).await.unwrap(), None);
     }
+}
+
+#[tokio::test]
+async fn a_node_with_more_data_than_its_memory_limit_loads_its_file_and_joins() {
+    const KEYS: usize = 10_000;
+    let directory = tempfile::tempdir().unwrap();
+    let node = ready(builder("a", directory.path())).await;
+    for key in 0..KEYS {
+        node.presence().rpush(format!("list:{key}"), "element").await.unwrap();
+    }
+    node.leave().await;
+
+    let limited = |name: &str| {
+        let mut config = Config::default();
+        config.name = Some(name.to_owned());
+        config.limits.max_memory_bytes = 1 << 20;
+        NodeBuilder::from(config).listen("127.0.0.1:0").data_dir(directory.path())
+    };
+    let a = ready(limited("a")).await;
+    let b = ready(limited("b").seeds([a.me().addr.to_string()])).await;
+    for node in [&a, &b] {
+        for key in 0..KEYS {
+            assert_eq!(node.presence().llen(format!("list:{key}")).await.unwrap(), 1);
+        }
+        assert!(matches!(node.presence().set("k", "v").await, Err(Error::OutOfMemory { .. })));
+    }
+    b.save(2, PATIENCE).await.unwrap();
+    for key in 0..KEYS {
+        b.presence().del(format!("list:{key}")).await.unwrap();
+    }
+    b.presence().set("k", "v").await.unwrap();
 }
 
 #[tokio::test]

@@ -80,6 +80,28 @@ fn a_large_sorted_set_is_a_ranking_and_follows_every_writer() {
 }
 
 #[test]
+fn a_sorted_index_counts_as_memory_while_it_exists() {
+    let node = alone();
+    let mut client = connect(&node);
+    let memory = || node.stats().presence.memory_bytes;
+    let member = |n: usize| format!("{n} a-name-that-is-stored-on-the-heap-{n}");
+    client.ask(&format!("ZADD wins {}", (0..1000).map(member).collect::<Vec<_>>().join(" ")));
+    let data = memory();
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    let ranking = runtime.block_on(node.ranking("wins")).unwrap();
+    let indexed = memory();
+    assert!(indexed > data + 1000 * 64, "{data} {indexed}");
+    client.ask(&format!("ZADD wins {}", member(1000)));
+    assert_eq!(ranking.players(), 1001);
+    client.ask("ZREM wins a-name-that-is-stored-on-the-heap-1000");
+    assert_eq!((ranking.players(), memory()), (1000, indexed));
+    drop((ranking, runtime));
+    assert_eq!(memory(), data);
+    client.ask("ZRANGE wins 0 0");
+    assert_eq!(memory(), indexed, "the index of the Redis port");
+}
+
+#[test]
 fn draws_reach_every_member_and_repeat_none_unless_asked_to() {
     let node = alone();
     let mut client = connect(&node);

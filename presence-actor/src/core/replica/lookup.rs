@@ -24,7 +24,7 @@ impl Replica {
         if key.starts_with(b"headcount:lease") {
             return Ok(());
         }
-        let (used, limit) = (self.keyspace.ledger.bytes(), self.limits.max_memory_bytes);
+        let (used, limit) = (self.keyspace.ledger.bytes_with_indexes(), self.limits.max_memory_bytes);
         if used > limit { Err(Error::OutOfMemory { used, limit }) } else { Ok(()) }
     }
 

@@ -382,7 +382,7 @@ impl Change<'_> {
             }
             Self::SupersedeExpiry => {
                 for row in register.rows.iter_mut().filter(|row| same_dot(&row.tag, tag)) {
-                    row.supersede_expiry();
+                    row.supersede_expiry(desk.key, desk.ledger);
                 }
             }
             Self::PutCount(contribution) => {

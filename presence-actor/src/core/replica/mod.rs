@@ -46,6 +46,7 @@ use crate::life::Life;
 use crate::limits::Limits;
 use crate::origin::Origins;
 use crate::store::entry::Entry;
+use crate::store::index_memory::IndexMemory;
 use crate::store::keyspace::Keyspace;
 use crate::wire::WireVector;
 
@@ -152,9 +153,19 @@ impl Replica {
         self.node.as_ref().map_or("", NodeId::whole)
     }
 
-    /// The accounted size of all keys and entries, in bytes.
+    /// The accounted size of all keys, entries and sorted indexes, in bytes.
     pub fn memory_bytes(&self) -> usize {
+        self.keyspace.ledger.bytes_with_indexes()
+    }
+
+    /// The accounted size of all keys and entries, in bytes.
+    pub fn data_bytes(&self) -> usize {
         self.keyspace.ledger.bytes()
+    }
+
+    /// Registers an index, so that its size counts towards [`memory_bytes`](Self::memory_bytes).
+    pub fn index_memory(&self) -> IndexMemory {
+        self.keyspace.ledger.index_memory()
     }
 
     /// Whether the node has closed or is closing.

@@ -8,6 +8,7 @@ use rand::{Rng, RngExt as _};
 use super::Replica;
 use crate::blob::Blob;
 use crate::error::Result;
+use crate::store::authors::Standing;
 use crate::store::entry::{Entry, Fields};
 use crate::store::ledger::is_reserved;
 use crate::store::members::{Members, Tags, visible};
@@ -82,12 +83,16 @@ impl Replica {
         Ok(Table { replica: self, of: self.fields(key, now)?.map_or(Of::Nothing, Of::Fields) })
     }
 
-    /// Counts keys without scanning them all. Valid only while no owner is hidden.
+    /// Counts keys without scanning them all: a key can be invisible only through its deadline or an absent owner.
     fn count_keys(&self, now: WallMs) -> usize {
         let keyspace = &self.keyspace;
         let is_dead =
             |key: &&Blob| !is_reserved(key) && keyspace.keys.get(key).is_some() && self.live(key, now).is_none();
         let mut dead: Vec<&Blob> = keyspace.deadlines.past(now).chain(&keyspace.orphans).filter(is_dead).collect();
+        if self.origins.any_veiled() {
+            let is_absent = |origin| self.origins.standing(origin) != Standing::Up;
+            dead.extend(keyspace.ledger.keys_owned_by(is_absent).filter(is_dead));
+        }
         dead.sort_unstable();
         dead.dedup();
         keyspace.keys.len() - keyspace.ledger.reserved_keys() - dead.len()
@@ -100,7 +105,6 @@ impl<'a> Table<'a> {
         let authors = &self.replica.origins;
         match self.of {
             Of::Nothing => 0,
-            Of::Keys(_) if authors.any_veiled() => self.iter().count(),
             Of::Keys(now) => self.replica.count_keys(now),
             Of::Members(members) => members.len(authors),
             Of::Fields(fields) => fields.len(authors),

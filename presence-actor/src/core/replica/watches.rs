@@ -51,6 +51,14 @@ impl Replica {
         self.keyspace.watches.remove(selector, id);
     }
 
+    /// Clears a watcher's queue, so that its next event is the first change to what readers see now.
+    pub(crate) fn restart_watch(&mut self, mailbox: &Mailbox<WatchEvent>, now: WallMs) -> Result<()> {
+        self.check_open()?;
+        self.tell_expired(now);
+        mailbox.clear();
+        Ok(())
+    }
+
     /// Clears a watcher's queue and returns the current state as a list of changes from an empty one.
     pub(crate) fn watched_now(
         &mut self,
@@ -58,9 +66,7 @@ impl Replica {
         mailbox: &Mailbox<WatchEvent>,
         now: WallMs,
     ) -> Result<Vec<Change>> {
-        self.check_open()?;
-        self.tell_expired(now);
-        mailbox.clear();
+        self.restart_watch(mailbox, now)?;
         let rows = &self.keyspace.keys;
         let mut keys: Vec<_> = match selector {
             Selector::Key(name) => rows.get_key_value(name).into_iter().collect(),

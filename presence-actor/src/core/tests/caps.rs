@@ -59,6 +59,37 @@ fn over_its_memory_a_node_refuses_what_adds_and_goes_on_with_all_else() {
 }
 
 #[test]
+fn deadlines_counters_and_containers_count_as_memory() {
+    let cost = |write: &dyn Fn(&mut State)| {
+        let mut node = State::local(Limits::default(), 0);
+        write(&mut node);
+        node.check_invariants();
+        let used = node.stats().memory_bytes;
+        node.replica.del(&[b"k"], NOW).unwrap();
+        assert_eq!(node.stats().memory_bytes, 0);
+        used
+    };
+    let string = cost(&|node| node.replica.set(SHARED, b"k", b"v", None, NOW).unwrap());
+    let expiring = cost(&|node| node.replica.set(SHARED, b"k", b"v", Some(60), NOW).unwrap());
+    assert!(expiring >= string + 100, "{expiring}");
+    assert!(cost(&|node| assert_eq!(node.replica.incrby(SHARED, b"k", 1, NOW), Ok(1))) >= string + 32);
+    let set = |members: &[&[u8]]| cost(&|node| assert!(node.replica.sadd(SHARED, b"k", members, NOW).is_ok()));
+    let member = set(&[b"a", b"b"]) - set(&[b"a"]);
+    assert!(set(&[b"a"]) >= string + member + 100);
+}
+
+#[test]
+fn an_index_counts_towards_the_memory_limit_until_it_is_dropped() {
+    let mut node = State::local(Limits { max_memory_bytes: 1000, ..Limits::default() }, 0);
+    let mut index = node.index_memory();
+    index.set(2000);
+    index.set(1001);
+    assert_eq!(node.replica.set(SHARED, b"k", b"v", None, NOW), Err(Error::OutOfMemory { used: 1001, limit: 1000 }));
+    drop(index);
+    assert_eq!(node.replica.set(SHARED, b"k", b"v", None, NOW), Ok(()));
+}
+
+#[test]
 fn what_peers_write_is_taken_beyond_the_cap_and_counted() {
     let limits = Limits { max_memory_bytes: 2_000, ..Limits::default() };
     let mut world = World::with(2, &limits);

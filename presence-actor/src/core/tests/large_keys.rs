@@ -115,3 +115,26 @@ fn lengths_follow_writes_while_an_owner_is_down() {
     assert_eq!(lengths(&world), [30; 3]);
     world.check_invariants();
 }
+
+#[test]
+fn counting_keys_while_a_node_is_down_visits_only_the_keys_in_which_it_owns_entries() {
+    let mut world = World::new(2);
+    let now = world.now;
+    for key in ["shared", "both"] {
+        world.sadd(0, key, "m");
+    }
+    world.nodes[0].replica.set(Owner::NODE, b"of the survivor", b"v", None, now).unwrap();
+    let replica = &mut world.nodes[1].replica;
+    replica.sadd(Owner::NODE, b"both", &[b"a", b"b"], now).unwrap();
+    replica.sadd(Owner::NODE, b"set", &[b"a", b"b", b"c"], now).unwrap();
+    replica.set(Owner::NODE, b"string", b"v", None, now).unwrap();
+    world.flush();
+    world.down(1);
+    let node = &world.nodes[0];
+    let visited: Vec<&[u8]> =
+        node.keyspace.ledger.keys_owned_by(|origin| origin != node.me).map(|key| &**key).collect();
+    assert_eq!(visited, [&b"string"[..], b"set", b"both"]);
+    assert_eq!(node.keys(now).len(), 3);
+    world.introduce(0, 1);
+    assert_eq!(world.nodes[0].keys(now).len(), 5);
+}
