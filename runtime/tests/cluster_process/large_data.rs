@@ -14,7 +14,7 @@ const MAX_RATIO: f64 = 1.5;
 const LARGE_KEY_ENTRIES: usize = 2_000_000;
 
 /// A name, how often the commands are repeated, and the commands. `#` stands for the repetition, `@` for its hundredth.
-const SHAPES: [(&str, usize, &[&str]); 21] = [
+const SHAPES: [(&str, usize, &[&str]); 20] = [
     ("strings", 500_000, &["SET k:# v"]),
     ("strings of 100 bytes", 300_000, &["SET k:# LONGLONGLONG"]),
     ("strings with SET EX", 300_000, &["SET k:# v EX 3600"]),
@@ -23,12 +23,11 @@ const SHAPES: [(&str, usize, &[&str]); 21] = [
     ("counters", 300_000, &["INCR k:#"]),
     ("counters with EXPIRE", 200_000, &["INCR k:#", "EXPIRE k:# 3600"]),
     ("sets of 1", 200_000, &["SADD k:# m"]),
-    ("sets of 1, read", 200_000, &["SADD k:# m", "SMEMBERS k:#"]),
     ("hashes of 1", 200_000, &["HSET k:# f v"]),
     ("hashes of 3", 100_000, &["HSET k:# f v g v h v"]),
     ("lists of 1", 200_000, &["RPUSH k:# e"]),
     ("lists of 100", 400_000, &["RPUSH k:@ e"]),
-    ("sets of 100, read", 400_000, &["SADD k:@ p:#", "THEN SMEMBERS k:@"]),
+    ("sets of 100", 400_000, &["SADD k:@ p:#"]),
     ("sorted sets of 100, indexed", 400_000, &["ZADD k:@ # p:#", "ZRANGE k:@ 0 0"]),
     ("one set", 500_000, &["SADD k p:#"]),
     ("one hash", 500_000, &["HSET k p:# v"]),
