@@ -35,6 +35,7 @@ use crate::core::detour::{Ask, Detour};
 use crate::core::membership::Sighting;
 use crate::event::Member;
 use crate::id::{Incarnation, NodeId, Origin};
+use crate::knobs::Knob;
 use crate::limits::{HARD_INCARNATIONS, MAX_BROKEN_LINKS, MAX_DATAGRAM_BYTES};
 use crate::net::Datagrams;
 
@@ -86,7 +87,7 @@ impl Gossip {
         counters: Arc<DatagramCounters>,
         to_links: mpsc::Sender<Detoured>,
     ) -> anyhow::Result<Self> {
-        let (from_links, detoured) = mpsc::channel(MAX_DETOURED);
+        let (from_links, detoured) = mpsc::channel(Knob::DetouredMessages.cap(MAX_DETOURED));
         let known = Arc::new(KnownIds::default());
         let transport = SeamTransport {
             node: config.node.clone(),
@@ -104,7 +105,7 @@ impl Gossip {
 
     /// Creates the TCP fallback channel. Gossip sends to it, and the receiver forwards the messages to links.
     pub(crate) fn detour() -> (mpsc::Sender<Detoured>, mpsc::Receiver<Detoured>) {
-        mpsc::channel(MAX_DETOURED)
+        mpsc::channel(Knob::DetouredMessages.cap(MAX_DETOURED))
     }
 
     /// Delivers a gossip message that arrived over a link.

@@ -14,6 +14,7 @@
 //! - [`backoff`]: retry delays
 //! - [`ring`]: the choice of a key's home node
 //! - [`ports`]: port ranges
+//! - [`knobs`]: internal limits that simulations shrink
 //!
 //! Shells, which perform IO and supply time for the core:
 //! - [`net`]: the network abstraction, the listener, the dialer, link sessions and clients
@@ -36,6 +37,7 @@ mod error;
 pub mod event;
 mod gossip;
 pub mod id;
+pub mod knobs;
 pub mod limits;
 pub mod link;
 pub mod net;

@@ -7,6 +7,7 @@
 //! never reorder them, and increase the file version with each addition.
 
 use bytes::Bytes;
+use headcount_cluster::knobs::Knob;
 use headcount_cluster::{Origin, codec};
 use serde::{Deserialize, Serialize};
 
@@ -65,7 +66,7 @@ enum Page {
 impl Journal {
     /// Adds the operation that `encode` writes, and returns its bytes.
     pub(crate) fn add_op(&mut self, origin: Origin, seq: u64, encode: impl FnOnce(&mut Vec<u8>)) -> &[u8] {
-        if self.open.len() >= PAGE_BYTES {
+        if self.open.len() >= Knob::JournalPageBytes.cap(PAGE_BYTES) {
             self.close_page();
             self.open.reserve(PAGE_BYTES.next_power_of_two());
         }

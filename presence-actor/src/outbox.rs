@@ -10,6 +10,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use headcount_cluster::codec;
+use headcount_cluster::knobs::Knob;
 
 use crate::blob::Blob;
 use crate::limits::{MAX_PARTED_BYTES, MAX_QUEUED_FRAMES, MAX_WHOLE_BYTES};
@@ -144,8 +145,9 @@ impl Outbox {
 
     /// Queues a notice that a message on a topic was dropped at this position.
     pub(crate) fn miss(&mut self, topic: &[u8]) {
-        let notes = self.items.iter().rev().take(MAX_MISSED_TOPICS);
-        let is_noted_long = notes.take_while(|item| matches!(item, Item::Missed { .. })).count() == MAX_MISSED_TOPICS;
+        let most_notes = Knob::MissedTopics.cap(MAX_MISSED_TOPICS);
+        let notes = self.items.iter().rev().take(most_notes);
+        let is_noted_long = notes.take_while(|item| matches!(item, Item::Missed { .. })).count() == most_notes;
         match self.items.back_mut() {
             Some(Item::Missed { topic: same, count }) if same.as_ref().is_none_or(|same| **same == *topic) => {
                 *count += 1;
@@ -196,7 +198,7 @@ impl Outbox {
 
     /// Whether the peer reads so slowly that control frames have exceeded the queue's limit.
     pub(crate) fn is_overwhelmed(&self) -> bool {
-        self.len() - self.messages > MAX_QUEUED_FRAMES
+        self.len() - self.messages > Knob::QueuedFrames.cap(MAX_QUEUED_FRAMES)
     }
 
     /// Discards the queue after the link has closed. Returns the number of messages lost.

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use headcount_cluster::knobs::Knob;
 
 use crate::blob::Blob;
 use crate::limits::PART_TURN_BYTES;
@@ -60,7 +61,7 @@ impl Parcels {
 
     /// Whether enough bytes have overtaken the queue that a part must be sent, however busy the link is.
     pub(crate) fn is_due(&self) -> bool {
-        self.passed >= PART_TURN_BYTES
+        self.passed >= Knob::PartTurnBytes.cap(PART_TURN_BYTES)
     }
 
     /// Returns the next frame, and the parcel if that frame completes it.

@@ -3,6 +3,8 @@
 //! A node uses the values in [`crate::limits`]. They are collected in a struct so that tests can use small ones, and
 //! expose bugs at slice or frame boundaries with a handful of rows instead of thousands.
 
+use headcount_cluster::knobs::Knob;
+
 use crate::limits::{FRAME_TARGET_BYTES, MAX_SWEPT_AGAIN_BYTES, PART_BYTES, SLICE_ROWS, SNAPSHOT_CHUNK_ROWS};
 
 /// A node's batch sizes.
@@ -23,11 +25,11 @@ pub(crate) struct Portions {
 impl Default for Portions {
     fn default() -> Self {
         Self {
-            frame_bytes: FRAME_TARGET_BYTES,
-            part_bytes: PART_BYTES,
-            chunk_rows: SNAPSHOT_CHUNK_ROWS,
-            slice_rows: SLICE_ROWS,
-            swept_again_bytes: MAX_SWEPT_AGAIN_BYTES,
+            frame_bytes: Knob::FrameBytes.cap(FRAME_TARGET_BYTES),
+            part_bytes: Knob::PartBytes.cap(PART_BYTES),
+            chunk_rows: Knob::ChunkRows.cap(SNAPSHOT_CHUNK_ROWS),
+            slice_rows: Knob::SliceRows.cap(SLICE_ROWS),
+            swept_again_bytes: Knob::SweptAgainBytes.cap(MAX_SWEPT_AGAIN_BYTES),
         }
     }
 }

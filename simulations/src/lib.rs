@@ -18,7 +18,7 @@
 //! - [`trial`]: runs one plan on a dedicated thread ([`alone`]) and checks it; [`sometimes`]: events that must occur in
 //!   some runs; [`shrinking`]: minimizes failing plans; [`regressions`]: seeds that once violated a guarantee;
 //!   [`report`]: an HTML report of a run
-//! - [`entropy`]: seeded randomness
+//! - [`entropy`]: seeded randomness; `knobs`: the internal limits that a seed shrinks
 //!
 //! # Example
 //! ```
@@ -42,6 +42,7 @@ pub mod drawing;
 pub mod entropy;
 pub mod full;
 pub mod history;
+mod knobs;
 pub mod model;
 pub mod plan;
 pub mod play;

@@ -15,7 +15,7 @@ use crate::core::CoreWorld;
 use crate::full::Simulation;
 use crate::history::History;
 use crate::plan::{Fault, Plan};
-use crate::play;
+use crate::{knobs, play, scenarios};
 
 /// Where a plan is played.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -69,6 +69,11 @@ impl Trial {
         self.broken().any(|verdict| verdict.promise == promise)
     }
 
+    /// The internal limits that were shrunk, as `name=value`.
+    pub fn knobs(&self) -> Vec<String> {
+        knobs::of(&self.plan).iter().map(|(knob, value)| format!("{knob:?}={value}")).collect()
+    }
+
     /// The hash of the trace; 0 when it panicked.
     pub fn trace_hash(&self) -> u64 {
         self.history.as_ref().map_or(0, |history| history.trace_hash)
@@ -91,9 +96,14 @@ fn play(plan: &Plan, world: Where) -> History {
         Where::Full => Simulation::of_plan(plan)
             .configure(|config| config.keys.extend(key(plan)))
             // What holds without disks has to hold with them.
-            .configure(|config| config.data_dir = (plan.seed % 3 == 2).then(|| "data".into()))
+            .configure(|config| config.data_dir = has_disks(plan).then(|| "data".into()))
             .run(|world| play::play(plan, world)),
     }
+}
+
+/// Whether whole nodes have disks: for every third seed, and in the scenario that is about them.
+fn has_disks(plan: &Plan) -> bool {
+    plan.seed % 3 == 2 || scenarios::base_name(&plan.scenario) == scenarios::FULL_SHUTDOWN
 }
 
 /// The key of every fourth world: what holds without a key has to hold with one. The network cannot tell a sealed

@@ -25,12 +25,12 @@ fn gives_one_history(line: &str, times: usize) {
 
 #[test]
 fn every_scenario_is_one_history_in_the_world_of_cores_in_any_process_and_surroundings() {
-    gives_one_history("meta --world core", headcount_simulations::scenarios::ALL.len());
+    gives_one_history("meta --world core", headcount_simulations::scenarios::all().count());
 }
 
 #[test]
 fn a_storm_is_one_history_in_the_world_of_whole_nodes_in_any_process_and_surroundings() {
-    gives_one_history("meta --world full --scenario storm --seeds 2", 2);
+    gives_one_history("meta --world full --scenario storm+knobs --seeds 2", 2);
 }
 
 #[test]

@@ -21,6 +21,7 @@ use rand::{Rng, RngExt};
 use crate::config::ClusterConfig;
 use crate::event::{GoneReason, Member, MemberState};
 use crate::id::{Incarnation, NodeId, Origin};
+use crate::knobs::Knob;
 use crate::limits::MAX_FENCED;
 use crate::pace::GREETINGS;
 
@@ -401,7 +402,7 @@ impl Fence {
             return;
         }
         self.order.push_back((origin, member));
-        if self.order.len() > MAX_FENCED
+        if self.order.len() > Knob::FencedOrigins.cap(MAX_FENCED)
             && let Some((oldest, _)) = self.order.pop_front()
         {
             self.origins.remove(&oldest);

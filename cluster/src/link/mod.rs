@@ -22,6 +22,7 @@ use tokio::sync::Notify;
 
 use crate::config::ClusterConfig;
 use crate::event::{Class, Member};
+use crate::knobs::Knob;
 use line::Line;
 use outbox::{Outbox, PushRefused};
 
@@ -54,8 +55,8 @@ impl Link {
                 version,
                 outbox: RefCell::new(Outbox::new(
                     config.outbox_control_bytes,
-                    config.outbox_stream_bytes,
-                    config.outbox_bulk_bytes,
+                    Knob::StreamQueueBytes.cap(config.outbox_stream_bytes),
+                    Knob::BulkQueueBytes.cap(config.outbox_bulk_bytes),
                 )),
                 line: Arc::default(),
                 stop_reason: RefCell::new(None),

@@ -15,6 +15,7 @@ use bytes::Bytes;
 
 use super::frame::{ControlFrame, HEADER_BYTES};
 use crate::event::Class;
+use crate::knobs::Knob;
 use crate::limits::CALM_BYTES;
 
 /// The number of stream bytes after which a queued bulk frame is sent.
@@ -79,7 +80,8 @@ impl Outbox {
         if let Some(payload) = self.control.pop() {
             return Some((Class::Control, payload));
         }
-        let is_streams_turn = self.stream_turn_bytes < STREAM_TURN_BYTES || self.bulk.frames.is_empty();
+        let is_streams_turn =
+            self.stream_turn_bytes < Knob::StreamTurnBytes.cap(STREAM_TURN_BYTES) || self.bulk.frames.is_empty();
         if is_streams_turn && let Some(payload) = self.stream.pop() {
             self.stream_turn_bytes = self.stream_turn_bytes.saturating_add(payload.len() + HEADER_BYTES);
             return Some((Class::Stream, payload));

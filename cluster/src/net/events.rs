@@ -12,6 +12,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{Notify, mpsc};
 
 use crate::event::ClusterEvent;
+use crate::knobs::Knob;
 use crate::limits::MAX_QUEUED_EVENTS;
 
 #[derive(Debug)]
@@ -26,7 +27,7 @@ pub(crate) struct EventGate {
 
 impl EventGate {
     pub(crate) fn new() -> (Self, mpsc::Receiver<ClusterEvent>) {
-        let (events, receiver) = mpsc::channel(MAX_QUEUED_EVENTS);
+        let (events, receiver) = mpsc::channel(Knob::QueuedEvents.cap(MAX_QUEUED_EVENTS));
         let gate = Self {
             events,
             backlog: RefCell::default(),

@@ -7,6 +7,7 @@ use std::collections::{HashMap, VecDeque};
 
 use foldhash::fast::FixedState;
 use headcount_cluster::Origin;
+use headcount_cluster::knobs::Knob;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
@@ -60,7 +61,11 @@ impl TakenElements {
         };
         // Try two evictions for each insertion, to catch up on elements that were kept temporarily.
         for _ in 0..2 {
-            let Some(oldest) = self.in_order.pop_front_if(|_| self.takes.len() > MAX_TAKEN_ELEMENTS) else { break };
+            let Some(oldest) =
+                self.in_order.pop_front_if(|_| self.takes.len() > Knob::TakenElements.cap(MAX_TAKEN_ELEMENTS))
+            else {
+                break;
+            };
             if kept(oldest) {
                 self.in_order.push_back(oldest);
             } else {

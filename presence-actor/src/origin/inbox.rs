@@ -7,6 +7,8 @@
 
 use std::collections::VecDeque;
 
+use headcount_cluster::knobs::Knob;
+
 use crate::limits::MAX_INBOX_BYTES;
 
 /// The buffered operations of one origin.
@@ -32,7 +34,7 @@ impl Inbox {
 
     /// Keeps operation `seq`, which follows the last one. Returns whether there was room.
     pub(crate) fn push(&mut self, seq: u64, op: &[u8]) -> bool {
-        if self.bytes + op.len() > MAX_INBOX_BYTES && !self.is_empty() {
+        if self.bytes + op.len() > Knob::InboxBytes.cap(MAX_INBOX_BYTES) && !self.is_empty() {
             return false;
         }
         if self.is_empty() {

@@ -6,6 +6,8 @@
 
 use std::collections::VecDeque;
 
+use headcount_cluster::knobs::Knob;
+
 /// Bytes after which a segment is closed.
 const SEGMENT_BYTES: usize = 64 * 1024;
 
@@ -57,7 +59,10 @@ impl Oplog {
         if self.segments.back().is_some_and(|last| last.last() + 1 != seq) {
             self.clear();
         }
-        let roomy = self.segments.back().is_some_and(|last| !last.sealed && last.bytes.len() < SEGMENT_BYTES);
+        let roomy = self
+            .segments
+            .back()
+            .is_some_and(|last| !last.sealed && last.bytes.len() < Knob::LogSegmentBytes.cap(SEGMENT_BYTES));
         if !roomy {
             self.segments.push_back(Segment { first: seq, bytes: Vec::new(), ends: Vec::new(), round, sealed: false });
         }

@@ -4,6 +4,7 @@
 //! player whom two servers add to a lobby stays until both are gone. The member list is cached so that repeated reads
 //! copy nothing; adding or removing a row invalidates the cache.
 
+use headcount_cluster::knobs::Knob;
 use headcount_cluster::{Hlc, Origin};
 use parking_lot::Mutex;
 
@@ -70,7 +71,7 @@ impl Members {
     /// The members that readers see, as a list to share.
     pub(crate) fn list(&self, authors: &Authors) -> Values {
         let copy = || Values::copies(self.iter(authors).map(|member| &**member));
-        if self.rows.len() > MAX_KEPT_LIST {
+        if self.rows.len() > Knob::KeptListMembers.cap(MAX_KEPT_LIST) {
             return copy();
         }
         let mut kept = self.kept.lock();

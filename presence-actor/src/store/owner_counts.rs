@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use headcount_cluster::knobs::Knob;
 use smallvec::SmallVec;
 
 use super::authors::{Authors, Standing};
@@ -44,12 +45,12 @@ impl OwnerCounts {
 
     /// Whether a key of this size needs counts and has none yet.
     pub(crate) fn is_due(&self, entries: usize) -> bool {
-        self.0.is_none() && entries > FEW_ENTRIES
+        self.0.is_none() && entries > Knob::UncountedEntries.cap(FEW_ENTRIES)
     }
 
     /// The counts of a key with these entries.
     pub(crate) fn of<T: IntoIterator<Item = Tag>>(len: usize, entries: impl Iterator<Item = T>) -> Self {
-        if len <= FEW_ENTRIES {
+        if len <= Knob::UncountedEntries.cap(FEW_ENTRIES) {
             return Self(None);
         }
         let mut counts = Self(Some(Box::default()));
@@ -63,7 +64,7 @@ impl OwnerCounts {
             return stored;
         }
         let Some(counts) = &self.0 else {
-            debug_assert!(stored <= FEW_ENTRIES, "a key of {stored} entries has no counts");
+            debug_assert!(stored <= Knob::UncountedEntries.cap(FEW_ENTRIES), "a key of {stored} entries has no counts");
             return walk();
         };
         let is_hidden = |owners: &Owners| owners.iter().all(|origin| authors.standing(*origin) != Standing::Up);

@@ -7,6 +7,7 @@
 
 use std::borrow::Cow;
 
+use headcount_cluster::knobs::Knob;
 use headcount_cluster::{Hlc, Origin, WallMs};
 
 use super::authors::Authors;
@@ -255,7 +256,7 @@ impl Register {
 
     /// The cached summary, if there are many rows.
     fn summary(&self) -> Option<&Summary> {
-        self.rows.note().filter(|_| self.rows.len() > FEW_ROWS)
+        self.rows.note().filter(|_| self.rows.len() > Knob::UnsummarizedRows.cap(FEW_ROWS))
     }
 
     /// The latest write that readers see; decides between types.

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use headcount_cluster::WallMs;
+use headcount_cluster::knobs::Knob;
 
 use super::authors::Authors;
 use super::before::{Before, Spot};
@@ -221,7 +222,7 @@ impl Watches {
         }
         let entry = rows.get(key);
         let entries = entry.map_or(0, Entry::stored_entries);
-        if entries > MAX_WATCHED_ENTRIES && !self.expired.contains(key) {
+        if entries > Knob::WatchedEntries.cap(MAX_WATCHED_ENTRIES) && !self.expired.contains(key) {
             self.skip(key, entries);
         } else {
             self.before(key, entry, authors).note_all(entry, authors);

@@ -13,6 +13,7 @@ use headcount_cluster::Origin;
 
 use super::Verdict;
 use crate::history::{History, Sample};
+use crate::knobs;
 use crate::model::words;
 use crate::plan::Settings;
 
@@ -31,16 +32,26 @@ const ROUNDS: u64 = 5;
 /// from vectors, request it, are referred to a snapshot, and then pass the news on.
 const LOADED_ROUNDS: u64 = 25;
 
+/// The number of gossip intervals allowed for the background comparison to find and repair the differences that evicted
+/// tombstones leave. The first snapshot may repair only one of two nodes, and each pauses the comparison for 25 rounds.
+const REPAIRED_ROUNDS: u64 = 200;
+
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
     let mut verdict =
         Verdict::of("G1", "once faults stop, live nodes hold identical digests within 5 gossip intervals");
     let calm: Vec<&Sample> = history.samples.iter().filter(|sample| sample.at >= history.calm_at).collect();
     let Some(last) = calm.last() else { return verdict };
-    needs_no_repair(history, &mut verdict);
+    let evicts_tombstones = knobs::evicts_tombstones(&history.plan);
+    if !evicts_tombstones {
+        needs_no_repair(history, &mut verdict);
+    }
     let loaded = loaded_after_a_write(history, &calm);
     let is_early = |sample: &Sample| sample.at < history.calm_at + STALLED_MS;
-    let is_apart = |sample: &Sample| is_early(sample) || !(sample.is_whole() || loaded.contains(&sample.at));
+    let is_repairing = |sample: &Sample| evicts_tombstones && sample.is_whole_but_for_loads();
+    let is_apart = |sample: &Sample| {
+        is_early(sample) || !(sample.is_whole() || loaded.contains(&sample.at) || is_repairing(sample))
+    };
     let apart = calm.iter().rposition(|sample| is_apart(sample)).map_or(0, |apart| apart + 1);
     // A node that is still loading missed data has not reconnected yet.
     let first = calm[apart..].iter().position(|sample| sample.is_whole());
@@ -63,7 +74,7 @@ pub(super) fn check(history: &History) -> Verdict {
         )
     });
     // If the run ends before the allowed time has passed, nothing is reported.
-    let allowed = ROUNDS * history.plan.settings.gossip_ms;
+    let allowed = if evicts_tombstones { REPAIRED_ROUNDS } else { ROUNDS } * history.plan.settings.gossip_ms;
     let mut equal_at = first.at;
     for sample in together {
         if sample.holds_the_same() || !sample.is_whole() {

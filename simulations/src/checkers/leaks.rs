@@ -9,13 +9,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use headcount::MemberState;
+use headcount::{MemberState, Reply};
 use headcount_cluster::Origin;
 
 use super::stability::LOOKED_AT_EVERY_MS;
 use super::topics::Sought;
 use super::{Verdict, topics};
-use crate::history::{BEFORE_THE_END_MS, Copied, History, Sample, Seen, Shown};
+use crate::history::{Asked, BEFORE_THE_END_MS, Copied, History, Sample, Seen, Shown};
+use crate::model::words;
 
 /// The gossip rounds for which the log is kept after all nodes have it, plus a margin for gossip to spread.
 const QUIET_ROUNDS: u64 = 25 + 15;
@@ -59,9 +60,8 @@ pub(super) fn check(history: &History) -> Verdict {
             });
         };
         // A pop whose outcome is in doubt is resolved only by a majority.
-        if history.has_majority(last) {
-            judge("open_calls", &seen.stats.open_calls, &0);
-        }
+        let in_doubt = if history.has_majority(last) { 0 } else { pops_in_doubt(history, seen) };
+        judge("open_calls", &seen.stats.open_calls, &seen.stats.open_calls.min(in_doubt));
         judge("unconfirmed_ops", &seen.stats.unconfirmed_ops, &0);
         judge("watches", &seen.stats.watches, &watches(history, seen));
         judge("subscriptions", &seen.stats.subscriptions, &live.get(&seen.origin).map_or(0, Vec::len));
@@ -183,6 +183,16 @@ impl Silences<'_> {
             && (!seen.members.keys().any(|one| is_up(one) && self.met.contains(&(*one, who)))
                 || sample.running().any(counts))
     }
+}
+
+/// The number of a node's pops that a home node may have executed, but that returned no element.
+fn pops_in_doubt(history: &History, seen: &Seen) -> usize {
+    let is_in_doubt = |asked: &&Asked| {
+        !matches!(asked.answer, Some((_, Ok(Reply::Bulk(_) | Reply::Array(_)))))
+            && words::command(&asked.ask).is_some_and(|command| words::is_pop(&command))
+            && asked.process.is_some_and(|process| history.lineage(process).contains(&seen.origin))
+    };
+    history.asked.iter().filter(is_in_doubt).count()
 }
 
 /// The number of watches on a node. Each lasts as long as its process.

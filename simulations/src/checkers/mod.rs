@@ -34,6 +34,7 @@ mod unreachable;
 mod verdict;
 mod watchers;
 mod witness;
+mod wrong_clock;
 
 use crate::history::History;
 
@@ -61,5 +62,6 @@ pub fn check(history: &History) -> Vec<Verdict> {
         found::check(history),
         leaks::check(history),
         bounds::check(history),
+        homed::check_visibility(history),
     ]
 }

@@ -116,17 +116,28 @@ impl History {
         }
     }
 
-    /// How many running nodes certainly vote. One that has started since all nodes were last together may be waiting
-    /// for what only an absent node knows.
+    /// How many running nodes certainly vote. A process does once it is connected to all other nodes, or to voters
+    /// that are at least half of all nodes. Until then it may be waiting for what only an absent node knows.
     fn certain_voters(&self, sample: &Sample) -> usize {
-        let is_complete = |sample: &Sample| sample.running().count() == self.plan.nodes;
-        if is_complete(sample) {
-            return self.plan.nodes;
+        let nodes = self.plan.nodes;
+        if sample.running().count() == nodes {
+            return nodes;
         }
-        let together = self.until(sample.at).iter().rfind(|sample| is_complete(sample) && sample.is_whole());
-        let Some(together) = together.or(self.samples.first()) else { return 0 };
-        let ran_then = |origin| together.running().any(|(_, seen)| self.lineage(seen.origin).contains(&origin));
-        sample.running().filter(|(_, seen)| ran_then(seen.origin)).count()
+        // For each machine, when its last voting process ended.
+        let mut votes_until = vec![0; nodes];
+        let voters = |sample: &Sample, votes_until: &[u64]| {
+            sample.running().filter(|(node, _)| sample.at < votes_until[*node]).count()
+        };
+        for earlier in self.until(sample.at) {
+            let running = earlier.running().count();
+            let voting = voters(earlier, &votes_until);
+            if voting < running && (running == nodes || 2 * voting >= nodes) && earlier.is_whole() {
+                for (node, seen) in earlier.running() {
+                    votes_until[node] = self.ended(seen.origin).unwrap_or(u64::MAX);
+                }
+            }
+        }
+        voters(sample, &votes_until)
     }
 
     /// The later requests that ended the session of `by`. Empty if `by` did not use a session.

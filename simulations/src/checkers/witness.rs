@@ -21,6 +21,7 @@ use super::Verdict;
 use super::ahead::Ahead;
 use super::fate::{Fate, fate};
 use crate::history::{Asked, History, Shown};
+use crate::knobs;
 use crate::model::redis::Value;
 use crate::model::rows::{Candidates, Count, Key, Kind, Known, Operation};
 use crate::model::words;
@@ -76,6 +77,11 @@ fn by_key(history: &History) -> BTreeMap<Bytes, Vec<(&Asked, Command)>> {
         for key in words::keys(&command) {
             keys.entry(key).or_default().push((asked, command.clone()));
         }
+    }
+    // A deleted counter may reappear once its tombstone is evicted.
+    if knobs::evicts_tombstones(&history.plan) {
+        let counts = |command: &Command| matches!(command, Command::Incrby { .. } | Command::Hincrby { .. });
+        keys.retain(|_, asks| !asks.iter().any(|(_, command)| counts(command)));
     }
     for asked in &history.asked {
         if let Ask::CompareAndSet { key, .. } = &asked.ask {

@@ -34,6 +34,7 @@ use std::sync::Arc;
 
 use headcount::{Config, Limits};
 use headcount_cluster::ClusterConfig;
+use headcount_cluster::knobs::KnobGuard;
 
 use self::connection::End;
 use self::event::{Event, Piece};
@@ -41,8 +42,8 @@ use self::jobs::Jobs;
 use self::machine::{Input, Machine};
 use self::net::{Net, size};
 use self::process::{Birth, Process, addr_of};
-use crate::entropy;
 use crate::plan::{Plan, Settings};
+use crate::{entropy, knobs};
 
 /// How many of the machines act as seed nodes.
 const SEED_NODES: usize = 3;
@@ -60,12 +61,15 @@ pub struct CoreWorld {
     machines: Vec<Machine>,
     jobs: Jobs,
     last_life: u32,
+    /// Declared last, so that the nodes are dropped with the limits that they ran with.
+    _knobs: Option<KnobGuard>,
 }
 
 impl CoreWorld {
     /// Creates the world for a plan and starts all of its nodes. It does not run the plan's steps.
     pub fn of(plan: &Plan) -> Self {
-        Self::new(plan.seed, plan.nodes, &plan.settings)
+        let knobs = KnobGuard::set(&knobs::of(plan));
+        Self { _knobs: Some(knobs), ..Self::new(plan.seed, plan.nodes, &plan.settings) }
     }
 
     /// Creates a world and starts `nodes` nodes simultaneously.
@@ -77,7 +81,7 @@ impl CoreWorld {
         let machines = (0..nodes).map(|_| Machine::new(net.clock())).collect();
         let configs = (0..nodes as u32).map(|node| Rc::new(config_of(node, nodes, settings.config()))).collect();
         let limits = settings.config().presence_limits();
-        let mut world = Self { seed, configs, limits, net, machines, jobs: Jobs::new(), last_life: 0 };
+        let mut world = Self { seed, configs, limits, net, machines, jobs: Jobs::new(), last_life: 0, _knobs: None };
         for node in 0..nodes as u32 {
             world.start(node);
         }

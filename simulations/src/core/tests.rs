@@ -417,7 +417,7 @@ fn told(scenario: &Scenario, seed: u64) -> (CoreWorld, u64) {
 /// What every story is for: whatever was done to the nodes, those that run agree again when it is over.
 #[test]
 fn every_story_ends_in_agreement() {
-    for scenario in &scenarios::ALL {
+    for scenario in scenarios::all() {
         let (world, _) = told(scenario, 1);
         assert!(world.is_settled(), "{}: {world:?}", scenario.name);
     }

@@ -8,6 +8,8 @@
 mod dice;
 mod draft;
 mod faults;
+mod handoffs;
+mod operations;
 mod workload;
 
 pub use dice::Dice;

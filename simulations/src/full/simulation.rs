@@ -11,14 +11,15 @@ use std::thread;
 use std::time::Duration;
 
 use headcount::Config;
+use headcount_cluster::knobs::{Knob, KnobGuard};
 
 use super::clock::VirtualTime;
 use super::seeds::SEEDS_VARIABLE;
 use super::server::{Program, Server, ServerResult};
 use super::trace::Trace;
 use super::world::World;
-use crate::entropy;
 use crate::plan::Plan;
+use crate::{entropy, knobs};
 
 /// How many of the machines act as seed nodes.
 const SEED_NODES: usize = 3;
@@ -48,6 +49,7 @@ pub struct Simulation {
     pub(crate) keeps_trace: bool,
     /// Whether to start all machines before the scenario begins.
     boots: bool,
+    knobs: Vec<(Knob, usize)>,
 }
 
 impl Simulation {
@@ -73,6 +75,7 @@ impl Simulation {
             program: None,
             keeps_trace: true,
             boots: false,
+            knobs: Vec::new(),
         };
         simulation.named(names)
     }
@@ -90,6 +93,7 @@ impl Simulation {
         simulation.config.seeds = seeds;
         simulation.keeps_trace = false;
         simulation.boots = true;
+        simulation.knobs = knobs::of(plan);
         let (least, most) = plan.settings.latency_ms;
         let ms = |ms: u32| Duration::from_millis(u64::from(ms));
         simulation.latency(ms(least)..ms(most))
@@ -174,6 +178,7 @@ impl Simulation {
         let told = thread::scope(|scope| {
             let history = thread::Builder::new().name(format!("world-{seed}")).spawn_scoped(scope, move || {
                 entropy::arm(seed);
+                let _knobs = KnobGuard::set(&self.knobs);
                 let boots = self.boots;
                 let mut world = World::new(self, its_time);
                 if boots {

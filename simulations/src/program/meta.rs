@@ -18,7 +18,7 @@ pub(super) fn run(task: &MetaTask) -> Result<bool, Failure> {
     let worlds = task.world.map_or_else(|| vec![World::Core, World::Full], |world| vec![world]);
     let mut good = true;
     for world in worlds.into_iter().map(Where::from) {
-        for scenario in scenarios::ALL.iter().filter(|one| only.is_none_or(|only| only.name == one.name)) {
+        for scenario in only.map_or_else(|| scenarios::all().collect(), |only| vec![only]) {
             for seed in 0..task.seeds {
                 good &= compare(scenario.name, seed, task.minutes, world)?;
             }

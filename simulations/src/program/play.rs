@@ -92,6 +92,10 @@ pub(super) fn failure(trial: &Trial, command: &str) -> String {
             lines.push(format!("    and {} more", verdict.broken.len() - MOST_BREACHES));
         }
     }
+    let knobs = trial.knobs();
+    if !knobs.is_empty() {
+        lines.push(format!("  shrunk limits: {}", knobs.join(" ")));
+    }
     lines.push(format!("  see it again: {command}"));
     lines.join("\n")
 }

@@ -75,7 +75,7 @@ pub(super) fn scenario(name: &str) -> Result<&'static Scenario, Failure> {
         if Task::is_named(name) {
             return format!("there is no scenario {name:?}; that is a command of its own: {} {name}", program());
         }
-        let names: Vec<&str> = scenarios::ALL.iter().map(|scenario| scenario.name).collect();
+        let names: Vec<&str> = scenarios::all().map(|scenario| scenario.name).collect();
         let nearest = names.iter().max_by(|a, b| jaro_winkler(name, a).total_cmp(&jaro_winkler(name, b)));
         let nearest = nearest.filter(|nearest| jaro_winkler(name, nearest) > ALIKE);
         let meant = nearest.map_or_else(|| ".".to_owned(), |nearest| format!("; did you mean {nearest:?}?"));

@@ -13,7 +13,7 @@ use headcount_simulations::checkers::Verdict;
 use headcount_simulations::plan::Plan;
 use headcount_simulations::regressions;
 use headcount_simulations::scenarios;
-use headcount_simulations::sometimes::{self, Occurrence};
+use headcount_simulations::sometimes::{self, Occurrence, Situation};
 use headcount_simulations::trial::{Trial, Where};
 use indicatif::{ProgressBar, ProgressState, ProgressStyle};
 
@@ -35,6 +35,7 @@ struct Outcome {
     virtual_ms: u64,
     asked: u64,
     occurred: BTreeMap<Occurrence, u64>,
+    situations: BTreeMap<Situation, u64>,
     /// How much was judged by each promise, in their order.
     judged: Vec<Judgement>,
     /// In words.
@@ -92,7 +93,7 @@ pub(super) fn run(task: &SwarmTask) -> Result<End, Failure> {
         say!("interrupted: {} of {count} seeds were judged; {}", sum.played, how_to_go_on(task, judged.before as u64));
         return Ok(End::Interrupted);
     }
-    let complete = sum.print_missing(excuse(task, sum.played));
+    let complete = sum.print_missing(task, excuse(task, sum.played));
     Ok(End::from(sum.failed == 0 && complete))
 }
 
@@ -228,12 +229,13 @@ fn hear_interrupt(news: &Sender<News>) {
 fn outcome_of(seed: &Seed) -> Outcome {
     let trial = Trial::of(&seed.plan, seed.world);
     let occurred = trial.history.as_ref().map(sometimes::in_history).unwrap_or_default();
+    let situations = trial.history.as_ref().map(Situation::count_in).unwrap_or_default();
     let broken = (!trial.is_good()).then(|| failure(&trial, &command_of(&seed.plan, seed.minutes, seed.world)));
     let asked = trial.history.as_ref().map_or(0, |history| history.asked.len() as u64);
     // Where a panic ended it, no checker had a say.
     let verdicts = trial.history.iter().flat_map(|_| &trial.verdicts);
     let judged = verdicts.map(Judgement::from).collect();
-    Outcome { virtual_ms: seed.plan.storm_ms + seed.plan.calm_ms, asked, occurred, judged, broken }
+    Outcome { virtual_ms: seed.plan.storm_ms + seed.plan.calm_ms, asked, occurred, situations, judged, broken }
 }
 
 /// All outcomes together.
@@ -244,6 +246,7 @@ struct Sum {
     asked: u64,
     virtual_ms: u64,
     occurred: BTreeMap<Occurrence, u64>,
+    situations: BTreeMap<Situation, u64>,
     judged: Vec<Judgement>,
 }
 
@@ -255,6 +258,9 @@ impl Sum {
         self.virtual_ms += outcome.virtual_ms;
         for (occurrence, count) in &outcome.occurred {
             *self.occurred.entry(*occurrence).or_default() += count;
+        }
+        for (situation, count) in &outcome.situations {
+            *self.situations.entry(*situation).or_default() += count;
         }
         for one in &outcome.judged {
             match self.judged.iter_mut().find(|sum| sum.promise == one.promise) {
@@ -295,6 +301,9 @@ impl Sum {
         for (occurrence, count) in &self.occurred {
             say!("  {count:>9}  {occurrence}");
         }
+        for (situation, count) in &self.situations {
+            say!("  {count:>9}  {situation}");
+        }
         say!("judged:");
         for Judgement { promise, words, judged } in &self.judged {
             say!("  {judged:>9}  {promise:<9} {words}");
@@ -302,11 +311,14 @@ impl Sum {
     }
 
     /// Says what never occurred, and which promises were never put to the test. Returns whether that is all right.
-    fn print_missing(&self, excuse: Option<String>) -> bool {
+    fn print_missing(&self, task: &SwarmTask, excuse: Option<String>) -> bool {
+        // `storm` alone generates none of the situations.
+        let situations = Situation::all().filter(|one| task.scenario.is_none() && !self.situations.contains_key(one));
         let missing: Vec<String> = sometimes::all()
             .into_iter()
             .filter(|one| !self.occurred.contains_key(one))
             .map(|one| one.to_string())
+            .chain(situations.map(|one| one.to_string()))
             .collect();
         let silent: Vec<&str> = self.judged.iter().filter(|sum| sum.judged == 0).map(|sum| sum.promise).collect();
         let count = missing.len() + silent.len();

@@ -3,6 +3,9 @@
 //! A scenario makes a plan from a seed, a number of nodes and a length; the plan is all that the worlds get. `storm` is
 //! the one that knows no topic: each seed draws its own mix of everything. What a story says about itself is shown by
 //! `headcount-simulations list`.
+//!
+//! Each scenario has a variant whose name ends in `+knobs`. It generates the same steps, and its nodes run with some
+//! internal limits shrunk, as chosen by the seed.
 
 mod big_room;
 mod clock_jump;
@@ -10,9 +13,12 @@ mod cold_restart;
 mod cut_off;
 mod dead_seed;
 mod deadline_race;
+mod deleted_counters;
 mod first_read;
 mod flapping_link;
 mod flood;
+mod full_shutdown;
+mod guarded_data;
 mod half_broken_host;
 mod heard_late;
 mod hearsay;
@@ -27,9 +33,13 @@ mod rolling_deploy;
 mod slow_subscriber;
 mod snapshot_under_fire;
 mod split_brain;
+mod stale_majority;
 mod storm;
 mod thundering_join;
+mod wide_storm;
+mod wrong_clock_restart;
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use crate::drawing::Draft;
@@ -57,7 +67,7 @@ impl Scenario {
     }
 }
 
-/// All of them, `storm` first.
+/// The scenarios of release 0.1.2, `storm` first. The length is part of the type, so later ones are only in [`all`].
 pub const ALL: [Scenario; 24] = [
     storm::SCENARIO,
     split_brain::SCENARIO,
@@ -85,14 +95,53 @@ pub const ALL: [Scenario; 24] = [
     popped_twice::SCENARIO,
 ];
 
-/// The one of this name.
-pub fn by_name(name: &str) -> Option<&'static Scenario> {
-    ALL.iter().find(|scenario| scenario.name == name)
+/// The scenarios that were added after release 0.1.2, `wide-storm` first.
+const ADDED: &[Scenario] = &[
+    wide_storm::SCENARIO,
+    guarded_data::SCENARIO,
+    full_shutdown::SCENARIO,
+    wrong_clock_restart::SCENARIO,
+    stale_majority::SCENARIO,
+    deleted_counters::SCENARIO,
+];
+
+pub(crate) const DELETED_COUNTERS: &str = deleted_counters::SCENARIO.name;
+pub(crate) const FULL_SHUTDOWN: &str = full_shutdown::SCENARIO.name;
+
+/// The suffix of the variants that shrink internal limits. It is part of the name so that a saved plan records it.
+const KNOBS_SUFFIX: &str = "+knobs";
+
+/// The `+knobs` variant of each scenario, in the order of [`all`].
+static VARIANTS: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
+    let variant = |base: &Scenario| Scenario { name: format!("{}{KNOBS_SUFFIX}", base.name).leak(), ..*base };
+    all().map(variant).collect()
+});
+
+/// All scenarios, without their `+knobs` variants.
+pub fn all() -> impl Iterator<Item = &'static Scenario> {
+    ALL.iter().chain(ADDED)
 }
 
-/// The one that a seed of a swarm plays when nobody says which: every other is a storm, the rest take turns.
+/// The one of this name.
+pub fn by_name(name: &str) -> Option<&'static Scenario> {
+    all().chain(VARIANTS.iter()).find(|scenario| scenario.name == name)
+}
+
+/// A scenario's name without `+knobs`.
+pub(crate) fn base_name(name: &str) -> &str {
+    name.strip_suffix(KNOBS_SUFFIX).unwrap_or(name)
+}
+
+/// The scenario that a seed runs in a swarm by default, always as its `+knobs` variant. Three of eight seeds are
+/// storms, and the other scenarios take turns.
 pub fn of_seed(seed: u64) -> &'static Scenario {
-    if seed.is_multiple_of(2) { &ALL[0] } else { &ALL[1 + (seed / 2) as usize % (ALL.len() - 1)] }
+    let index = match seed % 8 {
+        0 | 4 => 0,
+        2 => ALL.len(),
+        6 => ALL.len() + 1 + (seed / 8) as usize % (ADDED.len() - 1),
+        _ => 1 + (seed / 2) as usize % (ALL.len() - 1),
+    };
+    &VARIANTS[index]
 }
 
 #[cfg(test)]
@@ -106,7 +155,7 @@ mod tests {
 
     #[test]
     fn every_story_can_be_played() {
-        for scenario in &ALL {
+        for scenario in all() {
             for (seeds, storm) in [(20, MINUTES), (100, Duration::from_secs(1)), (20, Duration::from_mins(1))] {
                 for seed in 0..seeds {
                     for nodes in [scenario.nodes, 2, 3] {
@@ -120,7 +169,7 @@ mod tests {
 
     #[test]
     fn a_seed_tells_a_story_always_in_the_same_way_and_another_seed_in_another() {
-        for scenario in &ALL {
+        for scenario in all() {
             let plan = |seed| scenario.plan(seed, scenario.nodes, MINUTES);
             assert_eq!(plan(1), plan(1), "{}", scenario.name);
             assert_ne!(plan(1).steps, plan(2).steps, "{}", scenario.name);
@@ -128,8 +177,16 @@ mod tests {
     }
 
     #[test]
+    fn a_variant_with_knobs_has_the_steps_and_settings_of_its_scenario() {
+        for scenario in all() {
+            let variant = by_name(&format!("{}+knobs", scenario.name)).unwrap().plan(1, 3, MINUTES);
+            assert_eq!(Plan { scenario: scenario.name.to_owned(), ..variant }, scenario.plan(1, 3, MINUTES));
+        }
+    }
+
+    #[test]
     fn a_client_stays_with_its_node() {
-        for scenario in &ALL {
+        for scenario in all() {
             let mut homes = std::collections::BTreeMap::new();
             for step in scenario.plan(3, scenario.nodes, MINUTES).steps {
                 if let Event::Ask { client, node, .. } = step.event {
@@ -141,8 +198,8 @@ mod tests {
 
     #[test]
     fn every_story_has_its_turns_in_a_swarm() {
-        let told: BTreeSet<&str> = (0..2 * ALL.len() as u64).map(|seed| of_seed(seed).name).collect();
-        assert_eq!(told, ALL.iter().map(|scenario| scenario.name).collect());
+        let told: BTreeSet<&str> = (0..2 * ALL.len() as u64).map(|seed| base_name(of_seed(seed).name)).collect();
+        assert_eq!(told, all().map(|scenario| scenario.name).collect());
     }
 
     #[test]
@@ -156,7 +213,7 @@ mod tests {
 
     #[test]
     fn a_plan_survives_being_written_to_a_file() {
-        for scenario in &ALL {
+        for scenario in all() {
             let plan = scenario.plan(5, scenario.nodes, MINUTES);
             let text = serde_json::to_string(&plan).unwrap();
             assert_eq!(serde_json::from_str::<Plan>(&text).unwrap(), plan, "{}", scenario.name);

@@ -5,6 +5,7 @@
 //! that nobody loaded.
 
 mod partitions;
+mod situations;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -12,6 +13,7 @@ use std::fmt;
 use headcount::{Error, Event, MemberState, Origin, Reply};
 
 use self::partitions::Partition;
+pub use self::situations::Situation;
 use crate::history::{Asked, End, Heard, History, Process, Seen, Shown};
 use crate::plan::{Ask, FaultKind, Via};
 

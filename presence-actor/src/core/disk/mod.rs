@@ -12,6 +12,7 @@ mod restore;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use headcount_cluster::knobs::Knob;
 use headcount_cluster::{NodeId, Origin, WallMs};
 
 pub use self::checkpoint::Checkpoint;
@@ -98,7 +99,9 @@ impl State {
         let lacks_peers = self.journal.is_some()
             && self.has_yet_to_meet()
             && self.life.age().since(Age::default()) < self.limits.grace;
-        let awaits = is_joining || lacks_peers || lacks_some && self.keepers_absent_for() < SPENT_HOLD;
+        let awaits = is_joining
+            || lacks_peers
+            || lacks_some && self.keepers_absent_for() < Knob::AbsenceSeconds.cap_seconds(SPENT_HOLD);
         if std::mem::replace(&mut self.disk.awaits_files, awaits) && !awaits {
             self.replica.keyspace.deadlines.recheck_overdue();
         }

@@ -19,6 +19,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use headcount_cluster::knobs::Knob;
 use headcount_cluster::{Hlc, NodeId, Origin, WallMs};
 
 use super::stamps::Stamps;
@@ -303,8 +304,8 @@ impl State {
         self.homed.agreement.promises.retain(|_, (_, at)| !at.is_before(PROMISE, moment));
         self.homed.heard_of_progress |= self.homed.agreement.handing_over.is_some();
         let age = self.life.age();
-        self.homed.missing.retain(|_, since| age.since(*since) < SPENT_HOLD);
-        self.homed.restarted.retain(|_, since| age.since(*since) < SPENT_HOLD);
+        self.homed.missing.retain(|_, since| age.since(*since) < Knob::AbsenceSeconds.cap_seconds(SPENT_HOLD));
+        self.homed.restarted.retain(|_, since| age.since(*since) < Knob::AbsenceSeconds.cap_seconds(SPENT_HOLD));
     }
 
     /// Whether consents are renewed before they expire.

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::channel::oneshot;
+use headcount_cluster::knobs::Knob;
 use headcount_cluster::{Origin, WallMs};
 
 use super::returning::Back;
@@ -240,7 +241,7 @@ impl State {
     }
 
     pub(super) fn begin_call(&mut self, command: HomedCommand, hears: Hears) -> u64 {
-        if self.unfenced.len() > MAX_NEEDS {
+        if self.unfenced.len() > Knob::CallDependencies.cap(MAX_NEEDS) {
             self.replica.fence();
         }
         let after = self.written();

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use headcount_cluster::Origin;
+use headcount_cluster::knobs::Knob;
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -63,7 +64,7 @@ pub(super) struct Caller<'a> {
 
 impl History {
     fn bucket(&mut self, key: &[u8]) -> &mut SmallVec<[Dependency; 2]> {
-        &mut self.buckets[xxh3_64_with_seed(key, self.seed) as usize % BUCKETS]
+        &mut self.buckets[xxh3_64_with_seed(key, self.seed) as usize % Knob::CausalityBuckets.cap(BUCKETS)]
     }
 
     fn record(&mut self, key: &[u8], known_to: Origin, dots: impl Iterator<Item = Dot>) {

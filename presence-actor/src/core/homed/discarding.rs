@@ -4,6 +4,7 @@
 //! requeues the element.
 
 use headcount_cluster::WallMs;
+use headcount_cluster::knobs::Knob;
 
 use crate::core::State;
 use crate::element::ElementKey;
@@ -13,7 +14,8 @@ impl State {
     /// Removes elements that [`elements`](crate::core::Replica::elements) has named.
     pub fn discard(&mut self, key: &[u8], elements: &[ElementKey], now: WallMs) {
         // Only the latest pops are remembered, so the earlier ones need not be noted.
-        let (earlier, latest) = elements.split_at(elements.len().saturating_sub(MAX_TAKEN_ELEMENTS));
+        let (earlier, latest) =
+            elements.split_at(elements.len().saturating_sub(Knob::TakenElements.cap(MAX_TAKEN_ELEMENTS)));
         if !earlier.is_empty() {
             self.replica.take_all(key, earlier, now);
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use headcount_cluster::Origin;
+use headcount_cluster::knobs::Knob;
 
 use super::home::Asked;
 use crate::limits::{MAX_PARKED_BYTES, MAX_PARKED_COMMANDS};
@@ -37,7 +38,8 @@ impl Parking {
 
     /// Whether there is room for another.
     pub(super) fn has_room(&self, asked: &Asked) -> bool {
-        self.len() < MAX_PARKED_COMMANDS && (self.is_empty() || self.bytes + asked.command.bytes() <= MAX_PARKED_BYTES)
+        self.len() < Knob::ParkedCommands.cap(MAX_PARKED_COMMANDS)
+            && (self.is_empty() || self.bytes + asked.command.bytes() <= MAX_PARKED_BYTES)
     }
 
     pub(super) fn add(&mut self, caller: Origin, asked: Asked) {

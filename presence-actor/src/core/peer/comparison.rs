@@ -17,6 +17,7 @@
 use std::ops::Bound::{Excluded, Unbounded};
 
 use headcount_cluster::Origin;
+use headcount_cluster::knobs::Knob;
 
 use super::Peer;
 use crate::blob::Blob;
@@ -220,7 +221,7 @@ impl State {
         pass.cursor = cursor;
         let Some(pass) = comparison.pass.take_if(|pass| pass.cursor.is_at_end()) else { return };
         let pause = if pass.has_differences { 0 } else { (round - pass.began_in) * PAUSE_PER_PASS };
-        comparison.next_pass = round + pause.max(PAUSE_ROUNDS);
+        comparison.next_pass = round + pause.max(Knob::ComparisonPauseRounds.cap_rounds(PAUSE_ROUNDS));
         if !pass.has_differences && std::mem::take(&mut comparison.has_differed) {
             self.events.push_back(StateEvent::ReplicasAgree);
         }

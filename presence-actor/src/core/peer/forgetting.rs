@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crdts::VClock;
+use headcount_cluster::knobs::Knob;
 use headcount_cluster::{Origin, WallMs};
 
 use crate::answers::Dot;
@@ -53,7 +54,7 @@ impl State {
     /// Pauses garbage collection for `time`, at most [`SPENT_HOLD`], because a node that timed out may return with its
     /// data under a new origin.
     pub(crate) fn hold(&mut self, silent: Origin, time: Duration) {
-        let until = self.life.age().plus(time.min(SPENT_HOLD));
+        let until = self.life.age().plus(time.min(Knob::AbsenceSeconds.cap_seconds(SPENT_HOLD)));
         let held = self.forgetting.silent.entry(silent).or_insert(until);
         *held = until.max(*held);
         self.forgetting.batch = None;
@@ -107,7 +108,11 @@ impl State {
             return;
         }
         let peers = &self.peers;
-        let cap = if self.is_lasting() { MAX_FORGOTTEN_WITH_DISKS } else { MAX_FORGOTTEN_ORIGINS };
+        let cap = if self.is_lasting() {
+            MAX_FORGOTTEN_WITH_DISKS
+        } else {
+            Knob::ForgottenOrigins.cap(MAX_FORGOTTEN_ORIGINS)
+        };
         self.replica
             .origins
             .shrink_forgotten(cap, |origin| peers.values().any(|peer| peer.vector.contains_key(&origin)));

@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 
 use headcount_cluster::Origin;
+use headcount_cluster::knobs::Knob;
 use rand::seq::IteratorRandom;
 
 use super::Peer;
@@ -201,7 +202,7 @@ impl State {
             let state = self.replica.origins.get_mut(ix);
             state.log.prune_through(
                 everyone.unwrap_or(state.applied),
-                self.replica.life.round().saturating_sub(KEPT_ROUNDS),
+                self.replica.life.round().saturating_sub(Knob::LogRetentionRounds.cap_rounds(KEPT_ROUNDS)),
             );
         }
         let mut bytes: usize = self.origins.iter().map(|(_, state)| state.log.bytes()).sum();

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use crdts::VClock;
 use headcount_cluster::Origin;
+use headcount_cluster::knobs::Knob;
 
 use super::Peer;
 use crate::core::{State, StateEvent};
@@ -31,7 +32,7 @@ impl State {
         if !self.loading.is_under_way() {
             self.drop_obsolete_tombstones();
         }
-        let most_bytes = self.limits.max_memory_bytes / TOMBSTONE_MEMORY_DIVISOR;
+        let most_bytes = Knob::TombstoneBytes.cap(self.limits.max_memory_bytes / TOMBSTONE_MEMORY_DIVISOR);
         let count = self.replica.keyspace.spent.evict(most_bytes);
         if count > 0 {
             self.events.push_back(StateEvent::TombstonesEvicted { count });

@@ -9,6 +9,7 @@
 //! and both orders give the same result. `docs/internals/disk.md` explains each condition.
 
 use headcount_cluster::WallMs;
+use headcount_cluster::knobs::Knob;
 
 use super::observe::Observed;
 use super::{Currency, Replica};
@@ -108,7 +109,10 @@ impl Replica {
         };
         let mut rows: Vec<_> = contributions(register).filter(|(tag, _)| takes_part(tag)).collect();
         rows.sort_unstable_by_key(|(tag, _)| rank(tag, &self.origins));
-        rows.into_iter().take_while(|(tag, _)| self.origins.is_dormant(tag.origin)).take(MOST_FOLDED).collect()
+        rows.into_iter()
+            .take_while(|(tag, _)| self.origins.is_dormant(tag.origin))
+            .take(Knob::FoldedRows.cap(MOST_FOLDED))
+            .collect()
     }
 }
 

@@ -1,5 +1,6 @@
 //! Observed-remove metadata: records which entries a command has seen, so that it removes only those.
 
+use headcount_cluster::knobs::Knob;
 use headcount_cluster::{Origin, WallMs};
 use smallvec::SmallVec;
 
@@ -76,7 +77,7 @@ impl Observed {
 
     /// Whether the observations have reached the size limit for one operation.
     pub(super) fn is_heavy(&self) -> bool {
-        self.counts.len() >= MAX_SEEN_COUNTS || self.field_bytes >= MAX_SEEN_BYTES
+        self.counts.len() >= Knob::SeenCounts.cap(MAX_SEEN_COUNTS) || self.field_bytes >= MAX_SEEN_BYTES
     }
 
     pub(super) fn note_entry(&mut self, entry: &Entry, authors: &Authors) {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use headcount_cluster::knobs::Knob;
 use headcount_cluster::{Origin, WallMs};
 
 use super::Replica;
@@ -105,7 +106,7 @@ impl Replica {
         now: WallMs,
         command: impl FnOnce(&mut Self) -> T,
     ) -> T {
-        if entries <= MAX_WATCHED_ENTRIES || !self.keyspace.watches.covers(key) {
+        if entries <= Knob::WatchedEntries.cap(MAX_WATCHED_ENTRIES) || !self.keyspace.watches.covers(key) {
             return command(self);
         }
         self.keyspace.watches.mute(key);

@@ -1,5 +1,6 @@
 //! The write path: assigns sequence numbers to local operations, and logs and applies all operations.
 
+use headcount_cluster::knobs::Knob;
 use headcount_cluster::{Hlc, Origin, WallMs, codec};
 use smallvec::SmallVec;
 
@@ -178,7 +179,7 @@ pub(super) fn in_operations<'a>(mut names: &'a [&'a [u8]]) -> impl Iterator<Item
         let mut bytes = 0;
         let beyond = names.iter().position(|name| {
             bytes += name.len() + size_of::<u32>();
-            bytes > MAX_RUN_BYTES
+            bytes > Knob::RunBytes.cap(MAX_RUN_BYTES)
         });
         names.split_off(..beyond.map_or(names.len(), |beyond| beyond.max(1))).filter(|run| !run.is_empty())
     })

@@ -1,8 +1,8 @@
 //! Allowed anomalies: when an atomic command may return the same result twice.
 //!
 //! Never if the cluster is stable between the two replies. With `majority`, the manual lists the exceptions: more than
-//! half of the nodes ended (possibly all that had the first result), a node joined a partitioned cluster, or a node
-//! started without reaching any other and continued alone. With `any`, every partition is an exception, but nodes
+//! half of the nodes ended (possibly all that had the first result), a new node joined a partitioned cluster, or a
+//! node started without reaching any other and continued alone. With `any`, every partition is an exception, but nodes
 //! starting and stopping are one only after the process that received the first reply has ended
 //! ([`handover`](crate::checkers::handover)).
 //!
@@ -61,7 +61,21 @@ impl<'a> Excuses<'a> {
     /// Whether two results were required to differ.
     pub(super) fn must_differ(&self, one: &Asked, other: &Asked) -> bool {
         let (first, second) = if span(one).1 <= span(other).1 { (one, other) } else { (other, one) };
-        self.is_in_force(first, second.at, span(second).1) || self.is_handed_over(one, other)
+        self.is_in_force(first, second.at, span(second).1)
+            || self.is_handed_over(one, other)
+            || self.is_saved(one, other)
+    }
+
+    /// Whether all nodes had a data file and only stopped cleanly between two replies. With `majority` no result is then
+    /// lost, even in a full cluster shutdown.
+    fn is_saved(&self, one: &Asked, other: &Asked) -> bool {
+        let (from, to) = (one.at.min(other.at), span(one).1.max(span(other).1));
+        let is_persistent = |sample: &Sample| {
+            sample.running().filter(|(_, seen)| seen.stats.disk_bytes > 0).count() == self.history.plan.nodes
+        };
+        let began = self.settled.iter().map(|settled| settled.sample).rfind(|it| it.at <= from && is_persistent(it));
+        self.history.plan.settings.home_requires == HomeRequires::Majority
+            && began.is_some_and(|began| self.is_orderly(began.at, to))
     }
 
     /// Whether nodes only started and stopped between two replies, and the process that got the first one survived.

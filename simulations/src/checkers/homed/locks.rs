@@ -39,7 +39,7 @@ pub(super) fn judge<'a>(excuses: &Excuses, key: &Key<'a>, verdict: &mut Verdict)
 }
 
 /// The TTL of a write, in seconds.
-fn life(question: &Question) -> Option<i64> {
+pub(super) fn life(question: &Question) -> Option<i64> {
     match question {
         Question::Command(Command::Set { seconds, .. }) | Question::CompareAndSet { seconds, .. } => *seconds,
         Question::Command(_) => None,
@@ -55,7 +55,7 @@ fn taker<'a>(asked: &'a Asked, question: &Question, clocks: &Clocks) -> Option<H
 }
 
 /// The value that the lock holds if the request succeeds.
-fn wanted(question: &Question) -> Option<Bytes> {
+pub(super) fn wanted(question: &Question) -> Option<Bytes> {
     match question {
         Question::Command(Command::Setnx { value, .. } | Command::Set { nx: true, value, .. }) => Some(value.clone()),
         Question::CompareAndSet { expected: Some(expected), new: Some(new), .. } if expected == new => {
@@ -66,13 +66,13 @@ fn wanted(question: &Question) -> Option<Bytes> {
 }
 
 /// Whether the request succeeded: `SET NX` replies `OK` or 1, and a compare-and-set replies with the previous value.
-fn won(asked: &Asked) -> bool {
+pub(super) fn won(asked: &Asked) -> bool {
     matches!(asked.answer, Some((_, Ok(Reply::Ok | Reply::Integer(1) | Reply::Bulk(_)))))
 }
 
 /// Any other write may have released the lock between its request and its reply, or at any later time if its outcome is
 /// unknown.
-fn end(asked: &Asked, question: &Question) -> Option<End> {
+pub(super) fn end(asked: &Asked, question: &Question) -> Option<End> {
     let has_done_nothing = done(asked) == Done::No || matches!(asked.answer, Some((_, Ok(Reply::Integer(0)))));
     if question.is_read() || wanted(question).is_some() || has_done_nothing {
         return None;

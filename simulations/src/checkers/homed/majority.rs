@@ -1,7 +1,7 @@
 //! Computes how long a result confirmed by a majority is guaranteed to survive.
 //!
-//! It may be lost when more than half of the nodes that were ready at the time have ended, when a node joins a
-//! partitioned cluster, or when a node becomes ready without having met any of the others, directly or indirectly. A
+//! It may be lost when more than half of the nodes that were ready at the time have ended, when a new node joins
+//! a partitioned cluster (a restart after a crash is not new), or when a node becomes ready without having met any of the others, directly or indirectly. A
 //! loss is permanent, so each start time has one loss time. Every pair of replies for a key queries it, so whatever is
 //! independent of the start time is computed once.
 
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use headcount_cluster::Origin;
 
 use crate::checkers::stability::LOOKED_AT_EVERY_MS;
-use crate::history::{History, Sample, Seen};
+use crate::history::{End, History, Process, Sample, Seen};
 
 /// How long before and after a node's start the others must be connected.
 const AROUND_MS: u64 = 10_000;
@@ -34,8 +34,8 @@ pub(super) struct Majority<'a> {
 
 impl<'a> Majority<'a> {
     pub(super) fn of(history: &'a History) -> Self {
-        let split_joins =
-            history.processes.iter().filter(|process| is_split_around(history, process.from, process.origin));
+        let new_nodes = history.processes.iter().filter(|process| is_new_node(history, process));
+        let split_joins = new_nodes.filter(|process| is_split_around(history, process.from, process.origin));
         Self {
             history,
             lineages: history
@@ -151,6 +151,17 @@ fn ready(history: &History) -> Vec<(usize, Origin, usize, usize)> {
         }
     }
     ready.into_iter().map(|(origin, (node, first, last))| (node, origin, first, last)).collect()
+}
+
+/// Whether some node may not count this process's name yet: it has not been in a connected cluster since it last left.
+fn is_new_node(history: &History, process: &Process) -> bool {
+    let same_name = history.processes.iter().filter(|other| other.node == process.node);
+    let leaves = same_name.filter_map(|other| other.until).filter(|(at, end)| *end == End::Left && *at <= process.from);
+    let left_at = leaves.map(|(at, _)| at).max().unwrap_or(0);
+    let is_member = |sample: &Sample| {
+        sample.at < process.from && sample.running().count() == history.plan.nodes && sample.is_whole()
+    };
+    !history.within(left_at, process.from).iter().any(is_member)
 }
 
 /// Whether any two other nodes were disconnected around the time that `joiner` started.

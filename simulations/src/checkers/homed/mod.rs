@@ -19,6 +19,7 @@ mod excuses;
 mod locks;
 mod majority;
 mod swaps;
+mod visibility;
 
 use std::collections::BTreeMap;
 
@@ -26,6 +27,7 @@ use bytes::Bytes;
 use headcount::{Command, Error};
 
 use self::excuses::{Excuses, span};
+pub(super) use self::visibility::check as check_visibility;
 use super::Verdict;
 use crate::history::{Asked, History};
 use crate::model::words;
@@ -53,13 +55,7 @@ enum Question<'a> {
 pub(super) fn check(history: &History) -> Verdict {
     let mut verdict = Verdict::of("G6", "the answer of a key's home is given once");
     let excuses = Excuses::of(history);
-    let mut keys: BTreeMap<Bytes, Vec<(&Asked, Question)>> = BTreeMap::new();
-    for asked in history.asked.iter().filter(|asked| asked.process.is_some()) {
-        for (key, question) in questions(asked) {
-            keys.entry(key).or_default().push((asked, question));
-        }
-    }
-    for (name, asks) in &keys {
+    for (name, asks) in &by_key(history) {
         let key = Key { name, asks: asks.clone() };
         counters::judge(&excuses, &key, &mut verdict);
         elements::judge(&excuses, &key, &mut verdict);
@@ -67,6 +63,17 @@ pub(super) fn check(history: &History) -> Verdict {
         swaps::judge(&excuses, &key, &mut verdict);
     }
     verdict
+}
+
+/// The requests that reached a process, by key.
+fn by_key(history: &History) -> BTreeMap<Bytes, Vec<(&Asked, Question<'_>)>> {
+    let mut keys: BTreeMap<Bytes, Vec<(&Asked, Question)>> = BTreeMap::new();
+    for asked in history.asked.iter().filter(|asked| asked.process.is_some()) {
+        for (key, question) in questions(asked) {
+            keys.entry(key).or_default().push((asked, question));
+        }
+    }
+    keys
 }
 
 /// Parses a request, once for each key that it names.

@@ -1,0 +1,117 @@
+//! Chooses the internal limits that a plan's nodes run with.
+//!
+//! The choice follows from the plan's seed and scenario name, so a saved plan needs no field for it. Each knob has its
+//! own random stream: adding one changes neither the others nor the plan's steps.
+
+use headcount_cluster::knobs::Knob;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::drawing::Dice;
+use crate::plan::Plan;
+use crate::scenarios;
+
+/// Each knob, with its least and greatest value. Every guarantee must hold throughout these ranges.
+const RANGES: [(Knob, u64, u64); 32] = [
+    // Longer than the generated partitions, because the guarantees exclude partitions that outlast it.
+    (Knob::AbsenceSeconds, 240, 480),
+    (Knob::BulkQueueBytes, 64, 4_096),
+    (Knob::CallDependencies, 1, 2),
+    (Knob::CausalityBuckets, 1, 8),
+    (Knob::ChunkRows, 2, 64),
+    (Knob::ComparisonPauseRounds, 5, 100),
+    (Knob::DetouredMessages, 2, 16),
+    (Knob::FencedOrigins, 16, 64),
+    (Knob::FoldedRows, 1, 4),
+    (Knob::ForgottenOrigins, 8, 32),
+    (Knob::FrameBytes, 40, 4_096),
+    (Knob::InboxBytes, 32, 4_096),
+    (Knob::JournalPageBytes, 32, 4_096),
+    (Knob::KeptListMembers, 1, 8),
+    (Knob::LogRetentionRounds, 2, 20),
+    (Knob::LogSegmentBytes, 32, 4_096),
+    (Knob::MissedTopics, 1, 4),
+    (Knob::ParkedCommands, 2, 16),
+    (Knob::PartBytes, 8, 64),
+    (Knob::PartTurnBytes, 32, 4_096),
+    (Knob::QueuedEvents, 1, 16),
+    (Knob::QueuedFrames, 64, 1_024),
+    (Knob::RunBytes, 4, 256),
+    (Knob::SeenCounts, 1, 4),
+    (Knob::SliceRows, 2, 32),
+    (Knob::StreamQueueBytes, 64, 4_096),
+    (Knob::StreamTurnBytes, 32, 4_096),
+    (Knob::SweptAgainBytes, 64, 4_096),
+    (Knob::TakenElements, 16, 128),
+    (Knob::UncountedEntries, 1, 8),
+    (Knob::UnsummarizedRows, 1, 4),
+    (Knob::WatchedEntries, 1, 8),
+];
+
+/// The share of knobs that a seed sets, in percent. Some seeds keep all production limits.
+const SHARES: [u64; 5] = [0, 10, 25, 50, 75];
+
+/// The knobs of a plan. There are none unless its scenario is a `+knobs` variant.
+pub(crate) fn of(plan: &Plan) -> Vec<(Knob, usize)> {
+    let scenario = scenarios::base_name(&plan.scenario);
+    if scenario == plan.scenario {
+        return Vec::new();
+    }
+    let stream = |name: &str| Dice::new(plan.seed).fork(xxh3_64(name.as_bytes()));
+    let share = stream("share").one(&SHARES);
+    let mut knobs = Vec::new();
+    for (knob, least, most) in RANGES {
+        let mut dice = stream(&format!("{knob:?}"));
+        if dice.percent(share) {
+            knobs.push((knob, dice.spread(least, most) as usize));
+        }
+    }
+    // Evicting tombstones suspends guarantees, so it is confined to one scenario. The comparison must then repair the
+    // differences before the run ends.
+    let mut dice = stream("tombstones");
+    if scenario == scenarios::DELETED_COUNTERS && dice.percent(50) {
+        knobs.retain(|(knob, _)| ![Knob::ComparisonPauseRounds, Knob::ChunkRows, Knob::FrameBytes].contains(knob));
+        knobs.push((Knob::ComparisonPauseRounds, 10));
+        knobs.push((Knob::TombstoneBytes, dice.spread(1, 512) as usize));
+    }
+    knobs
+}
+
+/// Whether a plan's nodes have so little room for counter tombstones that they evict some that are still needed.
+pub(crate) fn evicts_tombstones(plan: &Plan) -> bool {
+    of(plan).iter().any(|(knob, _)| *knob == Knob::TombstoneBytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::time::Duration;
+
+    use super::*;
+    use crate::trial::{Trial, Where};
+
+    fn plan(scenario: &str, seed: u64) -> Plan {
+        scenarios::by_name(scenario).unwrap().plan(seed, 3, Duration::from_secs(10))
+    }
+
+    #[test]
+    fn only_variants_have_knobs_and_a_swarm_sets_each_of_them() {
+        assert!((0..50).all(|seed| of(&plan("deleted-counters", seed)).is_empty()));
+        let set = (0..50).flat_map(|seed| of(&plan("deleted-counters+knobs", seed)));
+        let set: BTreeSet<Knob> = set.map(|(knob, _)| knob).collect();
+        assert_eq!(set.len(), Knob::WatchedEntries as usize + 1);
+    }
+
+    #[test]
+    fn knobs_reach_the_nodes_in_both_worlds() {
+        let has_small_parts = |seed: &u64| {
+            of(&plan("storm+knobs", *seed)).iter().any(|(knob, value)| *knob == Knob::PartBytes && *value < 16)
+        };
+        let seed = (0..1_000).find(has_small_parts).unwrap();
+        for world in [Where::Core, Where::Full] {
+            let hash = |scenario| {
+                Trial::of(&Plan { calm_ms: 8_000, ..plan(scenario, seed) }, world).history.unwrap().trace_hash
+            };
+            assert_ne!(hash("reply-channel+knobs"), hash("reply-channel"), "{world}");
+        }
+    }
+}
