@@ -143,7 +143,7 @@ impl Outbox {
         }
         let stream = self.stream.take_writable();
         let bulk = self.bulk.take_writable();
-        let calm = self.awaits_calm && self.stream.bytes < CALM_BYTES / 2;
+        let calm = self.awaits_calm && self.stream.bytes < low_watermark() / 2;
         self.awaits_calm &= !calm;
         stream || bulk || calm
     }
@@ -151,7 +151,7 @@ impl Outbox {
     /// Whether the stream queue is below its low watermark, so that a low-priority frame may be queued. If not,
     /// [`take_writable`](Self::take_writable) signals when to check again.
     pub fn is_calm(&mut self) -> bool {
-        let is_calm = self.stream.bytes < CALM_BYTES;
+        let is_calm = self.stream.bytes < low_watermark();
         self.awaits_calm |= !is_calm;
         is_calm && self.state == OutboxState::Open
     }
@@ -186,6 +186,12 @@ impl Outbox {
             Class::Bulk => &mut self.bulk,
         }
     }
+}
+
+/// Senders queue a small batch without asking for room while the stream queue is below this level, so it shrinks with
+/// the queue.
+fn low_watermark() -> usize {
+    Knob::StreamQueueBytes.cap(2 * CALM_BYTES) / 2
 }
 
 struct Queue {

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use headcount_cluster::Origin;
+use headcount_cluster::knobs::Knob;
 
 use super::Turn;
 use crate::core::State;
@@ -16,7 +17,9 @@ impl State {
     /// The next few frames of the ordered stream to a peer; none while large messages wait.
     pub(crate) fn poll_few(&mut self, to: Origin) -> Vec<Bytes> {
         let (mut frames, mut bytes) = (Vec::new(), self.peers.get(&to).map_or(0, |peer| peer.outbox.message_bytes()));
-        while bytes < FEW_BYTES
+        // With their headers, the frames must fit above the low watermark of the link's queue.
+        let most_bytes = Knob::StreamQueueBytes.cap(16 * FEW_BYTES) / 16;
+        while bytes < most_bytes
             && let Some(frame) = self.poll_stream(to)
         {
             bytes += frame.len();

@@ -11,6 +11,7 @@ mod replication;
 mod rest;
 mod time;
 mod told;
+mod visibility;
 
 use std::sync::OnceLock;
 

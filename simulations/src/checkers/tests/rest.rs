@@ -134,3 +134,34 @@ fn at_rest_no_key_is_stored_that_nobody_sees() {
     last(&mut history, 0).stats.keys += 1;
     assert!(!leaks::check(&history).is_kept());
 }
+
+/// The real history with `majority` and two more nodes, which have failed permanently at `failed_at`.
+fn with_two_failed_nodes(failed_at: u64) -> History {
+    let mut history = truth();
+    history.plan.settings.home_requires = HomeRequires::Majority;
+    history.plan.nodes = 5;
+    for sample in &mut history.samples {
+        let copy = sample.nodes[0].clone().filter(|_| sample.at < failed_at);
+        sample.nodes.extend([copy.clone(), copy]);
+    }
+    history
+}
+
+#[test]
+fn a_restarted_node_does_not_count_while_too_few_voters_remain() {
+    let has_majority = |history: &History| history.has_majority(history.samples.last().unwrap());
+    // n2 crashes at 26 s and restarts at 34 s.
+    assert!(!has_majority(&with_two_failed_nodes(20_000)));
+    assert!(has_majority(&with_two_failed_nodes(60_000)));
+}
+
+#[test]
+fn without_a_majority_only_pops_may_stay_open() {
+    let mut history = with_two_failed_nodes(20_000);
+    let has_open_calls =
+        |history: &History| leaks::check(history).broken.iter().any(|it| it.words.contains("open_calls"));
+    last(&mut history, 0).stats.open_calls = 1;
+    assert!(has_open_calls(&history));
+    asked(&mut history, "LPOP queue").answer = Some((14_000, Err(OutcomeUnknown)));
+    assert!(!has_open_calls(&history));
+}

@@ -92,3 +92,13 @@ fn of_clocks_that_are_set_each_moment_is_judged_by_what_they_showed() {
     passes(&mut history, 3_000);
     assert!(homed::check(&history).is_kept());
 }
+
+#[test]
+fn one_wrong_clock_expires_no_key_early_but_two_may() {
+    let mut history = truth();
+    answer(&mut history, "GET brief", Reply::Nil);
+    set_clock(&mut history, 8_000, 0, 7_200_000);
+    assert!(!deadlines::check(&history).is_kept());
+    set_clock(&mut history, 8_500, 1, 7_200_000);
+    assert!(deadlines::check(&history).is_kept());
+}
