@@ -53,6 +53,8 @@ struct Call {
     sent: Option<Origin>,
     /// All home nodes to which the call was ever sent.
     asked: BTreeSet<Origin>,
+    /// Whether it was sent more than once, to the same home node or to several.
+    is_resent: bool,
     /// This node's last operation before the call.
     after: u64,
     /// What home nodes had written for this node before the call, if `after` does not cover it.
@@ -251,8 +253,19 @@ impl State {
         let number = calls.last_number;
         let asked = BTreeSet::new();
         let (carried, words) = (Vec::new(), BTreeMap::new());
-        let call =
-            Call { command, sent: None, asked, after, needs, held_reply: None, carried, words, given_up: false, hears };
+        let call = Call {
+            command,
+            sent: None,
+            asked,
+            is_resent: false,
+            after,
+            needs,
+            held_reply: None,
+            carried,
+            words,
+            given_up: false,
+            hears,
+        };
         calls.open.insert(number, call);
         self.route(number);
         number
@@ -295,6 +308,7 @@ impl State {
         if let Some(call) = self.homed.calls.open.get_mut(&number) {
             call.held_reply = None;
             call.sent = sent.then_some(home);
+            call.is_resent |= sent && !call.asked.is_empty();
             call.asked.extend(call.sent);
             let may_pop = call.sent.filter(|home| call.takes() && *home != me && !call.has_answer_of(*home));
             self.homed.calls.awaited.extend(may_pop.map(|home| (number, home)));
@@ -396,7 +410,9 @@ impl State {
             self.homed.calls.turned_away_by.insert(from);
             return;
         }
-        let (key, may_be_done) = (call.command.key().clone(), call.may_be_done(me));
+        // A home node that refuses the only request for a call has not executed it.
+        let is_refused_outright = !call.is_resent && outcome == Err(Refusal::TryAgain(TryAgain::Overloaded));
+        let (key, may_be_done) = (call.command.key().clone(), call.may_be_done(me) && !is_refused_outright);
         let outcome = outcome.map_err(|refusal| match refusal.into_error(&key, &home) {
             // A previous home node may have executed it.
             Error::TryAgain(_) if may_be_done => Error::OutcomeUnknown,
