@@ -21,7 +21,6 @@ pub enum Knob {
     DetouredMessages,
     FencedOrigins,
     FoldedRows,
-    ForgottenOrigins,
     FrameBytes,
     InboxBytes,
     JournalPageBytes,

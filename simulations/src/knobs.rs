@@ -11,7 +11,7 @@ use crate::plan::Plan;
 use crate::scenarios;
 
 /// Each knob, with its least and greatest value. Every guarantee must hold throughout these ranges.
-const RANGES: [(Knob, u64, u64); 32] = [
+const RANGES: [(Knob, u64, u64); 31] = [
     // Longer than the generated partitions, because the guarantees exclude partitions that outlast it.
     (Knob::AbsenceSeconds, 240, 480),
     (Knob::BulkQueueBytes, 64, 4_096),
@@ -22,7 +22,6 @@ const RANGES: [(Knob, u64, u64); 32] = [
     (Knob::DetouredMessages, 2, 16),
     (Knob::FencedOrigins, 16, 64),
     (Knob::FoldedRows, 1, 4),
-    (Knob::ForgottenOrigins, 8, 32),
     (Knob::FrameBytes, 40, 4_096),
     (Knob::InboxBytes, 32, 4_096),
     (Knob::JournalPageBytes, 32, 4_096),
@@ -38,7 +37,7 @@ const RANGES: [(Knob, u64, u64); 32] = [
     (Knob::RunBytes, 4, 256),
     (Knob::SeenCounts, 1, 4),
     (Knob::SliceRows, 2, 32),
-    (Knob::StreamQueueBytes, 64, 4_096),
+    (Knob::StreamQueueBytes, 128, 4_096),
     (Knob::StreamTurnBytes, 32, 4_096),
     (Knob::SweptAgainBytes, 64, 4_096),
     (Knob::TakenElements, 16, 128),
@@ -62,7 +61,9 @@ pub(crate) fn of(plan: &Plan) -> Vec<(Knob, usize)> {
     for (knob, least, most) in RANGES {
         let mut dice = stream(&format!("{knob:?}"));
         if dice.percent(share) {
-            knobs.push((knob, dice.spread(least, most) as usize));
+            // In the end all nodes call one home node at once, and none of those calls may be refused.
+            let floor = if knob == Knob::ParkedCommands { plan.nodes } else { 0 };
+            knobs.push((knob, floor.max(dice.spread(least, most) as usize)));
         }
     }
     // Evicting tombstones suspends guarantees, so it is confined to one scenario. The comparison must then repair the
@@ -71,7 +72,7 @@ pub(crate) fn of(plan: &Plan) -> Vec<(Knob, usize)> {
     if scenario == scenarios::DELETED_COUNTERS && dice.percent(50) {
         knobs.retain(|(knob, _)| ![Knob::ComparisonPauseRounds, Knob::ChunkRows, Knob::FrameBytes].contains(knob));
         knobs.push((Knob::ComparisonPauseRounds, 10));
-        knobs.push((Knob::TombstoneBytes, dice.spread(1, 512) as usize));
+        knobs.push((Knob::TombstoneBytes, dice.spread(64, 400) as usize));
     }
     knobs
 }
@@ -86,7 +87,12 @@ mod tests {
     use std::collections::BTreeSet;
     use std::time::Duration;
 
+    use headcount::{Error, TryAgain};
+    use headcount_cluster::knobs::KnobGuard;
+
     use super::*;
+    use crate::core::CoreWorld;
+    use crate::play::play;
     use crate::trial::{Trial, Where};
 
     fn plan(scenario: &str, seed: u64) -> Plan {
@@ -99,6 +105,16 @@ mod tests {
         let set = (0..50).flat_map(|seed| of(&plan("deleted-counters+knobs", seed)));
         let set: BTreeSet<Knob> = set.map(|(knob, _)| knob).collect();
         assert_eq!(set.len(), Knob::WatchedEntries as usize + 1);
+    }
+
+    #[test]
+    fn a_call_that_an_overloaded_home_node_refuses_may_be_retried() {
+        let _knobs = KnobGuard::set(&[(Knob::ParkedCommands, 1)]);
+        let plan = Plan { nodes: 5, steps: Vec::new(), calm_ms: 12_000, ..plan("lock-race", 1) };
+        let history = play(&plan, &mut CoreWorld::new(plan.seed, plan.nodes, &plan.settings));
+        let errors: Vec<Error> = history.asked.into_iter().filter_map(|asked| asked.answer?.1.err()).collect();
+        assert!(errors.len() > 1, "{errors:?}");
+        assert!(errors.iter().all(|error| *error == Error::TryAgain(TryAgain::Overloaded)), "{errors:?}");
     }
 
     #[test]

@@ -108,11 +108,7 @@ impl State {
             return;
         }
         let peers = &self.peers;
-        let cap = if self.is_lasting() {
-            MAX_FORGOTTEN_WITH_DISKS
-        } else {
-            Knob::ForgottenOrigins.cap(MAX_FORGOTTEN_ORIGINS)
-        };
+        let cap = if self.is_lasting() { MAX_FORGOTTEN_WITH_DISKS } else { MAX_FORGOTTEN_ORIGINS };
         self.replica
             .origins
             .shrink_forgotten(cap, |origin| peers.values().any(|peer| peer.vector.contains_key(&origin)));

@@ -26,6 +26,8 @@ pub(super) struct Excuses<'a> {
     pub(super) history: &'a History,
     pub(super) clocks: Clocks,
     settled: Vec<Settled<'a>>,
+    /// The times at which all nodes had converged, and each had a data file.
+    persistent: Vec<u64>,
     majority: Majority<'a>,
     stability: Stability<'a>,
 }
@@ -54,8 +56,12 @@ impl<'a> Excuses<'a> {
             });
             settled.push(Settled { sample, age });
         }
+        let has_files = |sample: &&Sample| {
+            sample.running().filter(|(_, seen)| seen.stats.disk_bytes > 0).count() == history.plan.nodes
+        };
+        let persistent = settled.iter().map(|it| it.sample).filter(has_files).map(|sample| sample.at).collect();
         let (clocks, stability) = (Clocks::of(history), Stability::of(history));
-        Self { history, clocks, settled, majority: Majority::of(history), stability }
+        Self { history, clocks, settled, persistent, majority: Majority::of(history), stability }
     }
 
     /// Whether two results were required to differ.
@@ -70,12 +76,9 @@ impl<'a> Excuses<'a> {
     /// lost, even in a full cluster shutdown.
     fn is_saved(&self, one: &Asked, other: &Asked) -> bool {
         let (from, to) = (one.at.min(other.at), span(one).1.max(span(other).1));
-        let is_persistent = |sample: &Sample| {
-            sample.running().filter(|(_, seen)| seen.stats.disk_bytes > 0).count() == self.history.plan.nodes
-        };
-        let began = self.settled.iter().map(|settled| settled.sample).rfind(|it| it.at <= from && is_persistent(it));
+        let began = self.persistent[..self.persistent.partition_point(|at| *at <= from)].last();
         self.history.plan.settings.home_requires == HomeRequires::Majority
-            && began.is_some_and(|began| self.is_orderly(began.at, to))
+            && began.is_some_and(|began| self.is_orderly(*began, to))
     }
 
     /// Whether nodes only started and stopped between two replies, and the process that got the first one survived.
