@@ -15,6 +15,7 @@
 //! - [`link`]: frames, handshake decisions and the bounded outbox
 //! - [`event`]: the events reported to the layer above; `error`: startup errors; [`counters`]: metrics
 //! - [`core`]: the protocol state machine: which nodes are alive, which are linked and which must be dialed
+//! - [`knobs`]: internal limits that simulations shrink
 //!
 //! Shells, which perform IO and supply time for the core:
 //! - `network`: the network abstraction
@@ -37,6 +38,7 @@ pub mod event;
 mod gossip;
 pub mod id;
 pub mod keyring;
+pub mod knobs;
 pub mod limits;
 pub mod link;
 pub mod member;

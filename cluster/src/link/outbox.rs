@@ -14,6 +14,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use super::frame::{Class, ControlFrame, HEADER_BYTES};
+use crate::knobs::Knob;
 use crate::limits::CALM_BYTES;
 
 /// The number of stream bytes after which a queued bulk frame is sent.
@@ -78,7 +79,8 @@ impl Outbox {
         if let Some(payload) = self.control.pop() {
             return Some((Class::Control, payload));
         }
-        let is_streams_turn = self.stream_turn_bytes < STREAM_TURN_BYTES || self.bulk.frames.is_empty();
+        let is_streams_turn =
+            self.stream_turn_bytes < Knob::StreamTurnBytes.cap(STREAM_TURN_BYTES) || self.bulk.frames.is_empty();
         if is_streams_turn && let Some(payload) = self.stream.pop() {
             self.stream_turn_bytes = self.stream_turn_bytes.saturating_add(payload.len() + HEADER_BYTES);
             return Some((Class::Stream, payload));
@@ -140,7 +142,7 @@ impl Outbox {
         }
         let stream = self.stream.take_writable();
         let bulk = self.bulk.take_writable();
-        let calm = self.awaits_calm && self.stream.bytes < CALM_BYTES / 2;
+        let calm = self.awaits_calm && self.stream.bytes < low_watermark() / 2;
         self.awaits_calm &= !calm;
         stream || bulk || calm
     }
@@ -148,7 +150,7 @@ impl Outbox {
     /// Whether the stream queue is below its low watermark, so that a low-priority frame may be queued. If not,
     /// [`take_writable`](Self::take_writable) signals when to check again.
     pub fn is_calm(&mut self) -> bool {
-        let is_calm = self.stream.bytes < CALM_BYTES;
+        let is_calm = self.stream.bytes < low_watermark();
         self.awaits_calm |= !is_calm;
         is_calm && self.state == OutboxState::Open
     }
@@ -183,6 +185,12 @@ impl Outbox {
             Class::Bulk => &mut self.bulk,
         }
     }
+}
+
+/// Senders queue a small batch without asking for room while the stream queue is below this level, so it shrinks with
+/// the queue.
+fn low_watermark() -> usize {
+    Knob::StreamQueueBytes.cap(2 * CALM_BYTES) / 2
 }
 
 struct Queue {

@@ -7,6 +7,7 @@ use std::collections::{HashMap, VecDeque};
 
 use foldhash::fast::FixedState;
 use headcount_cluster::{Hlc, Origin};
+use headcount_cluster::knobs::Knob;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 
@@ -81,7 +82,7 @@ impl TakenElements {
         }
         // Try two evictions for each insertion, to catch up on elements that were kept temporarily.
         for _ in 0..2 {
-            let is_full = self.in_order.len() > MAX_TAKEN_ELEMENTS;
+            let is_full = self.in_order.len() > Knob::TakenElements.cap(MAX_TAKEN_ELEMENTS);
             let Some(oldest) = self.in_order.pop_front_if(|_| is_full) else { break };
             if kept(oldest) {
                 self.in_order.push_back(oldest);

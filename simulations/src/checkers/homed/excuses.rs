@@ -1,8 +1,8 @@
 //! Allowed anomalies: when an atomic command may return the same result twice.
 //!
 //! Never if the cluster is stable between the two replies. With `majority`, the manual lists the exceptions: more than
-//! half of the nodes ended (possibly all that had the first result), a node joined a partitioned cluster, or a node
-//! started without reaching any other and continued alone. With `any`, every partition is an exception, but nodes
+//! half of the nodes ended (possibly all that had the first result), a new node joined a partitioned cluster, or a
+//! node started without reaching any other and continued alone. With `any`, every partition is an exception, but nodes
 //! starting and stopping are one only after the process that received the first reply has ended
 //! ([`handover`](crate::checkers::handover)).
 //!
@@ -26,6 +26,8 @@ pub(super) struct Excuses<'a> {
     pub(super) history: &'a History,
     pub(super) clocks: Clocks,
     settled: Vec<Settled<'a>>,
+    /// The times at which all nodes had converged, and each had a data file.
+    persistent: Vec<u64>,
     majority: Majority<'a>,
     stability: Stability<'a>,
 }
@@ -54,14 +56,29 @@ impl<'a> Excuses<'a> {
             });
             settled.push(Settled { sample, age });
         }
+        let has_files = |sample: &&Sample| {
+            sample.running().filter(|(_, seen)| seen.stats.disk_bytes > 0).count() == history.plan.nodes
+        };
+        let persistent = settled.iter().map(|it| it.sample).filter(has_files).map(|sample| sample.at).collect();
         let (clocks, stability) = (Clocks::of(history), Stability::of(history));
-        Self { history, clocks, settled, majority: Majority::of(history), stability }
+        Self { history, clocks, settled, persistent, majority: Majority::of(history), stability }
     }
 
     /// Whether two results were required to differ.
     pub(super) fn must_differ(&self, one: &Asked, other: &Asked) -> bool {
         let (first, second) = if span(one).1 <= span(other).1 { (one, other) } else { (other, one) };
-        self.is_in_force(first, second.at, span(second).1) || self.is_handed_over(one, other)
+        self.is_in_force(first, second.at, span(second).1)
+            || self.is_handed_over(one, other)
+            || self.is_saved(one, other)
+    }
+
+    /// Whether all nodes had a data file and only stopped cleanly between two replies. With `majority` no result is then
+    /// lost, even in a full cluster shutdown.
+    fn is_saved(&self, one: &Asked, other: &Asked) -> bool {
+        let (from, to) = (one.at.min(other.at), span(one).1.max(span(other).1));
+        let began = self.persistent[..self.persistent.partition_point(|at| *at <= from)].last();
+        self.history.plan.settings.home_requires == HomeRequires::Majority
+            && began.is_some_and(|began| self.is_orderly(*began, to))
     }
 
     /// Whether nodes only started and stopped between two replies, and the process that got the first one survived.
