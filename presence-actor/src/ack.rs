@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_majority_is_more_than_half_of_all_that_may_come_back() {
+    fn a_majority_counts_both_up_and_down_nodes() {
         for (known, needed) in [(0, 0), (1, 1), (2, 1), (3, 2), (4, 2), (5, 3)] {
             let nodes = known + 1;
             assert_eq!(Ack::Majority.peers_needed(|| 0, known), Ok(needed));
@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn more_peers_than_there_are_is_refused_before_anything_is_written() {
+    fn requiring_more_peers_than_are_known_fails() {
         assert_eq!(Ack::Peers(2).peers_needed(|| 2, 2), Ok(2));
         assert_eq!(Ack::Peers(3).peers_needed(|| 2, 2), Err(Error::TooFewPeers { wanted: 3, known: 2 }));
         assert_eq!(Ack::All.peers_needed(|| 1, 2), Ok(1));

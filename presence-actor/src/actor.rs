@@ -87,7 +87,7 @@ impl fmt::Debug for PresenceActor {
 }
 
 impl PresenceActor {
-    /// Creates an actor for `shared`, driven by cluster events. `tell` receives events for the owner. `direct` is
+    /// Creates an actor for `shared`, driven by cluster events. `notify` receives events for the owner. `on_direct` is
     /// called synchronously and in order for messages on direct topics; it blocks the node, so it must be fast.
     pub fn new(
         shared: Arc<Shared>,

@@ -248,12 +248,12 @@ mod tests {
     #[test]
     fn a_list_of_u8_is_one_value_of_bytes() {
         [1_u8, 2].with(|values| assert_eq!(values, [[1, 2]]));
-        assert_eq!(value([1, 2]), [1, 2], "where one value is wanted a list is its bytes");
+        assert_eq!(value([1, 2]), [1, 2], "as a single value, a list of u8 is its bytes");
     }
 
-    /// As programs of before integers have it.
+    /// Programs written before integer arguments existed implement only `bytes`.
     #[test]
-    fn a_type_that_has_only_bytes_is_a_value() {
+    fn a_type_that_implements_only_bytes_is_an_argument() {
         struct Player(String);
         impl Arg for Player {
             fn bytes(&self) -> &[u8] {
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn digits_that_are_asked_for_as_bytes_are_kept_once() {
+    fn integer_digits_are_interned_once() {
         assert_eq!(123_456.bytes().as_ptr(), 123_456_u64.bytes().as_ptr());
     }
 }

@@ -181,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_of_any_length_come_back_and_are_ordered_as_slices() {
+    fn blobs_of_any_length_round_trip_and_compare_like_slices() {
         let all: Vec<Vec<u8>> = (0..40).map(|length| (0..length).collect()).collect();
         for bytes in &all {
             let blob = Blob::from(&bytes[..]);
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_blob_takes_sixteen_bytes_and_leaves_patterns_unused() {
+    fn a_blob_is_sixteen_bytes_and_has_a_niche() {
         assert_eq!((size_of::<Blob>(), size_of::<Option<Option<Blob>>>()), (16, 16));
     }
 }

@@ -1,7 +1,7 @@
 //! Hot key and topic detection: the most frequently written keys and most frequently published topics.
 //!
 //! Names are sampled at a rate that decreases within each round, and each sample is weighted by the number skipped. A
-//! node that writes millions of rows a second therefore pays one subtraction for each. Counts from earlier rounds
+//! node that writes millions of entries a second therefore pays one subtraction for each. Counts from earlier rounds
 //! decay, so the result estimates the current rate.
 
 use std::time::Duration;
@@ -81,7 +81,7 @@ impl Busiest {
         });
     }
 
-    /// The `most` most frequent names, with their estimated rates per second.
+    /// The `limit` most frequent names, with their estimated rates per second.
     pub(crate) fn first(&self, most: usize, round: Duration) -> Vec<(Bytes, f64)> {
         let mut counts: Vec<&(Blob, f64)> = self.counts.iter().collect();
         counts.sort_by(|a, b| b.1.total_cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
@@ -97,7 +97,7 @@ mod tests {
 
     const ROUND: Duration = Duration::from_millis(200);
 
-    /// Names that come up `times` in each of some rounds, in a steady rhythm.
+    /// The estimated rates after each name occurs `times` in every round, in a periodic pattern.
     fn after(rounds: usize, names: &[(&str, usize)]) -> Vec<(Bytes, f64)> {
         let mut busiest = Busiest::default();
         for _ in 0..rounds {
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn rates_are_those_at_which_names_come_up() {
+    fn estimated_rates_match_the_actual_rates() {
         let rates = after(200, &[("often", 20), ("sometimes", 5), ("rarely", 1)]);
         for ((name, rate), (expected, times)) in
             rates.iter().zip([("often", 100.0), ("sometimes", 25.0), ("rarely", 5.0)])
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn many_names_in_a_steady_rhythm_are_estimated() {
+    fn high_rates_in_a_periodic_pattern_are_estimated_by_sampling() {
         let rates = after(100, &[("a", 20_000), ("b", 20_000), ("c", 10_000), ("d", 100)]);
         assert_eq!(rates[2].0, "c");
         for ((name, rate), expected) in rates.iter().zip([100_000.0, 100_000.0, 50_000.0]) {
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_busy_is_forgotten() {
+    fn an_idle_name_decays_and_is_dropped() {
         let mut busiest = Busiest::default();
         busiest.note(b"once");
         (0..50).for_each(|_| busiest.end_round());

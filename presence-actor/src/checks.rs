@@ -80,7 +80,7 @@ impl Limits {
         at_most("message", message.len(), self.max_message_bytes, "max_message_bytes")
     }
 
-    /// Checks that another subscription is allowed when `present` already exist.
+    /// Checks that another subscription is allowed when `existing` already exist.
     ///
     /// # Errors
     /// [`Error::TooMany`].
@@ -92,7 +92,7 @@ impl Limits {
         Ok(())
     }
 
-    /// Checks that another blocked pop is allowed when `present` already exist.
+    /// Checks that another blocked pop is allowed when `existing` already exist.
     ///
     /// # Errors
     /// [`Error::TooMany`].

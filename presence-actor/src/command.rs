@@ -281,13 +281,13 @@ mod tests {
     }
 
     #[test]
-    fn a_known_name_with_the_wrong_arity_is_told_from_an_unknown_name() {
+    fn wrong_arity_is_distinguished_from_an_unknown_command() {
         assert_eq!(Command::parse(&words("SADD lobby")), Err(Error::WrongArity { command: "sadd".into() }));
         assert_eq!(Command::parse(&words("SADDLE lobby")), Err(Error::UnknownCommand { command: "saddle".into() }));
     }
 
     #[test]
-    fn every_listed_name_parses_with_some_arity_and_refuses_none() {
+    fn every_listed_name_is_a_known_command() {
         for name in NAMES {
             let parsed = Command::parse(&words(name));
             assert!(matches!(parsed, Ok(_) | Err(Error::WrongArity { .. })), "{name}: {parsed:?}");

@@ -1,6 +1,6 @@
 //! Write identifiers: an entry's dot (origin and sequence number), timestamp and owner.
 //!
-//! An origin is 64 bits on the wire and an index of 32 in memory ([`OriginIx`]), because every row carries one.
+//! An origin is 64 bits on the wire and an index of 32 in memory ([`OriginIx`]), because every entry carries one.
 //! Invariant: an index is only meaningful inside the state that gave it; it never leaves the node.
 
 use std::num::NonZeroU32;
@@ -45,7 +45,7 @@ impl Owner {
     }
 }
 
-/// What identifies a row's write.
+/// What identifies an entry's write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Tag {
     pub(crate) origin: OriginIx,

@@ -19,6 +19,6 @@ pub struct ElementKey {
     pub(crate) stamp: Hlc,
     pub(crate) origin: Origin,
     pub(crate) seq: u64,
-    /// Its place among the elements of its push, in the order of the list.
+    /// Its index among the elements of its push, in the order of the list.
     pub(crate) index: u32,
 }

@@ -1,10 +1,10 @@
 //! A small vector that stores one item inline and several on the heap.
 //!
-//! The heap form can carry a cached note, which is cleared by any mutable access to the items.
+//! The heap form can carry a cached value, which is cleared by any mutable access to the items.
 
 use std::ops::{Deref, DerefMut};
 
-/// Items in insertion order, with a cached note if there are several. It is the size of one item if that type has a
+/// Items in insertion order, with a cached value if there are several. It is the size of one item if that type has a
 /// niche.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Few<T, N = ()> {
@@ -20,7 +20,7 @@ pub(crate) struct Several<T, N> {
 }
 
 impl<T, N: Default> Several<T, N> {
-    /// Mutable access to the items. Clears the note.
+    /// Mutable access to the items. Clears the cache.
     fn change(&mut self) -> &mut Vec<T> {
         self.note = N::default();
         &mut self.things
@@ -39,7 +39,7 @@ impl<T, N: Default> Few<T, N> {
         };
     }
 
-    /// The note, if there is more than one item.
+    /// The cached value, if there is more than one item.
     pub(crate) fn note(&self) -> Option<&N> {
         match self {
             Self::Other(Some(several)) => Some(&several.note),
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn holds_what_was_put_in_order_however_many() {
+    fn items_keep_insertion_order_inline_and_on_the_heap() {
         let mut few: Few<u32> = Few::default();
         assert!(few.is_empty());
         for n in 0..4 {
@@ -117,13 +117,13 @@ mod tests {
         few.retain(|n| *n != 2);
         assert_eq!(*few, [7, 1, 3]);
         few.retain(|n| *n == 3);
-        assert_eq!(few, Few::One(3), "one is in place again");
+        assert_eq!(few, Few::One(3), "a single item is stored inline again");
         few.retain(|_| false);
         assert_eq!(few, Few::Other(None));
     }
 
     #[test]
-    fn a_note_is_lost_with_any_change() {
+    fn any_mutation_clears_the_cache() {
         type Noted = Few<u32, Cell<bool>>;
         let mut few = Noted::default();
         few.push(0);
@@ -133,7 +133,7 @@ mod tests {
             [|few: &mut Noted| few.push(2), |few: &mut Noted| few.retain(|_| true), |few: &mut Noted| few[0] = 7];
         for change in changes {
             few.note().unwrap().set(true);
-            assert!(few.len() > 1 && few.note().unwrap().get(), "reading keeps it");
+            assert!(few.len() > 1 && few.note().unwrap().get(), "reading keeps the cache");
             change(&mut few);
             assert!(!few.note().unwrap().get());
         }

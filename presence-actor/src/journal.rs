@@ -1,7 +1,7 @@
 //! The journal: every change to the replica, as ordered records for the data file.
 //!
 //! A file begins with a snapshot, followed by operations and any snapshots loaded from peers. A node therefore replays
-//! its file just as it processes a peer's data, and rows keep their dots. The shell handles checksums and file I/O.
+//! its file just as it processes a peer's data, and entries keep their dots. The shell handles checksums and file I/O.
 //!
 //! This is a stored format, together with [`Op`](crate::op::Op) and [`Part`](crate::wire::Part): only append variants,
 //! never reorder them, and increase the file version with each addition.
@@ -92,7 +92,7 @@ impl Journal {
         self.closed.push(Page::Records(std::mem::take(&mut self.open)));
     }
 
-    /// Drops all records when they take more than `most` bytes.
+    /// Drops all records when they take more than `max_bytes`.
     pub(crate) fn cap(&mut self, most: usize) {
         let bytes = self.closed.iter().map(|page| match page {
             Page::Records(records) => records.len(),

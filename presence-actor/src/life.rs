@@ -87,7 +87,7 @@ mod tests {
     const INTERVAL: Duration = Duration::from_millis(200);
 
     #[test]
-    fn age_is_the_time_between_rounds() {
+    fn uptime_accumulates_the_time_between_rounds() {
         let mut life = Life::new(WallMs(5_000), INTERVAL);
         let born = life.age();
         for at in [5_200, 5_450, 5_850] {
@@ -97,10 +97,10 @@ mod tests {
         assert_eq!(born.since(life.age()), Duration::ZERO);
     }
 
-    /// A round counts for as long as it took. Otherwise, where rounds take long, a remembered day would last longer
+    /// A round adds its actual duration. Otherwise, with a long gossip interval, a one-day timeout would last longer
     /// than a day.
     #[test]
-    fn age_keeps_up_with_rounds_however_long_they_are_meant_to_take() {
+    fn uptime_is_accurate_for_any_gossip_interval() {
         for interval_ms in [50, 200, 5_000] {
             let (interval, rounds) = (Duration::from_millis(interval_ms), 1_000);
             let mut life = Life::new(WallMs(0), interval);
@@ -111,14 +111,14 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_set_adds_two_rounds_at_most() {
+    fn a_clock_jump_adds_at_most_two_gossip_intervals() {
         let mut life = Life::new(WallMs(5_000), INTERVAL);
         let born = life.age();
         life.handle_round(WallMs(1 << 50));
-        assert_eq!(life.age().since(born), 2 * INTERVAL, "ahead");
+        assert_eq!(life.age().since(born), 2 * INTERVAL, "the clock jumps forward");
         life.handle_round(WallMs(5_000));
-        assert_eq!(life.age().since(born), 2 * INTERVAL, "and back");
+        assert_eq!(life.age().since(born), 2 * INTERVAL, "the clock jumps back");
         life.handle_round(WallMs(5_200));
-        assert_eq!(life.age().since(born), 3 * INTERVAL, "then it goes on");
+        assert_eq!(life.age().since(born), 3 * INTERVAL, "uptime advances normally afterwards");
     }
 }

@@ -127,10 +127,10 @@ pub(crate) struct Step {
     pub(crate) epoch: u64,
 }
 
-/// What an operation had observed of the rows in its scope.
+/// What an operation had observed of the entries in its scope.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Seen<'a> {
-    /// Per other origin with rows in the scope, the highest sequence number among them. All its rows in the scope
+    /// Per other origin with entries in the scope, the highest sequence number among them. All its entries in the scope
     /// up to that number were observed too, because streams are applied without gaps.
     pub(crate) dots: Vec<(Origin, u64)>,
     /// Other origins' contributions in the scope, with the amount that was observed: a contribution grows,

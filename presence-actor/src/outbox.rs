@@ -1,10 +1,10 @@
 //! The ordered send queue for one peer: frames, interest updates and messages.
 //!
 //! Operations are not queued: they stay in this node's log, and each message records the operation after which it was
-//! published. A large message that reaches the front becomes a [parcel](crate::parcels). Messages are bounded in bytes,
-//! with a separate budget for large ones so that they cannot crowd out small ones. Where messages were dropped, the
-//! peer is sent their number at that position. Invariant: the queue is private to this module, so its counters always
-//! match its contents.
+//! published. A large message that reaches the front moves to the [chunk queue](crate::parcels). Messages are bounded
+//! in bytes, with a separate budget for large ones so that they cannot crowd out small ones. Where messages were
+//! dropped, the peer is sent their number at that position. Invariant: the queue is private to this module, so its
+//! counters always match its contents.
 
 use std::collections::VecDeque;
 
@@ -179,7 +179,7 @@ impl Outbox {
         self.items.is_empty() && self.parcels.is_empty()
     }
 
-    /// The number of queued items, excluding parcels.
+    /// The number of queued items, excluding the chunk queue.
     pub(crate) fn len(&self) -> usize {
         self.items.len()
     }
@@ -235,12 +235,12 @@ impl Outbox {
         Some(frame)
     }
 
-    /// Records that a frame overtook the queued parcels.
+    /// Records that a frame overtook the chunk queue.
     pub(crate) fn let_pass(&mut self, bytes: usize) {
         self.parcels.let_pass(bytes);
     }
 
-    /// Whether parcels have waited so long that a part must be sent before anything else.
+    /// Whether the chunk queue has waited so long that a part must be sent before anything else.
     pub(crate) fn owes_part(&self) -> bool {
         self.parcels.is_due()
     }
@@ -254,7 +254,7 @@ impl Outbox {
         Some(frame)
     }
 
-    /// Moves the first item to the parcel queue if it belongs there and is due. Returns whether it did.
+    /// Moves the first item to the chunk queue if it belongs there and is due. Returns whether it did.
     fn make_parcel(&mut self, before: u64) -> bool {
         let topic = match self.items.front() {
             Some(Item::Message { after, bytes }) if *after < before && self.is_parcel(bytes) => {

@@ -13,13 +13,13 @@ use crate::limits::PART_TURN_BYTES;
 use crate::pubsub::direct::REPLIES;
 use crate::wire::{self, Frame};
 
-/// The queue of parcels, oldest first.
+/// The queue of large messages and of those waiting behind them, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Parcels {
     waiting: VecDeque<(Blob, Parcel)>,
     /// How many of them each topic has.
     topics: BTreeMap<Blob, usize>,
-    /// Bytes of the first parcel that have been sent.
+    /// Bytes of the first message that have been sent.
     sent: usize,
     /// Bytes of other frames that went out since the last part.
     passed: usize,
@@ -38,7 +38,7 @@ impl Parcels {
         self.waiting.is_empty()
     }
 
-    /// Whether a message on this topic must queue behind a parcel.
+    /// Whether a message on this topic must queue behind a large one.
     pub(crate) fn has(&self, topic: &[u8]) -> bool {
         topic != REPLIES && self.topics.contains_key(topic)
     }
@@ -53,7 +53,7 @@ impl Parcels {
         self.waiting.iter().filter(|(_, parcel)| matches!(parcel, Parcel::Message { .. })).count() as u64
     }
 
-    /// Records that a frame overtook the queued parcels.
+    /// Records that a frame overtook the chunk queue.
     pub(crate) fn let_pass(&mut self, bytes: usize) {
         self.passed = if self.is_empty() { 0 } else { self.passed + bytes };
     }
@@ -63,7 +63,7 @@ impl Parcels {
         self.passed >= PART_TURN_BYTES
     }
 
-    /// Returns the next frame, and the parcel if that frame completes it.
+    /// Returns the next frame, and the item if that frame completes it.
     pub(crate) fn take(&mut self, part_bytes: usize) -> Option<(Vec<u8>, Option<Parcel>)> {
         self.passed = 0;
         let (topic, parcel) = self.waiting.front()?;

@@ -1,7 +1,7 @@
 //! Batch sizes: how much one frame carries, and how much work is done in one lock acquisition.
 //!
 //! A node uses the values in [`crate::limits`]. They are collected in a struct so that tests can use small ones, and
-//! expose bugs at slice or frame boundaries with a handful of rows instead of thousands.
+//! expose bugs at slice or frame boundaries with a handful of entries instead of thousands.
 
 use crate::limits::{FRAME_TARGET_BYTES, MAX_SWEPT_AGAIN_BYTES, PART_BYTES, SLICE_ROWS, SNAPSHOT_CHUNK_ROWS};
 

@@ -1,50 +1,50 @@
-//! An extendible hash table of rows by name, which grows incrementally.
+//! An extendible hash table of entries by name, which grows incrementally.
 //!
 //! An ordinary hash table rehashes everything when it is full, which blocks readers for tens of milliseconds at a
-//! million rows. Here a directory maps the top bits of a hash to segments of at most [`SEGMENT_ROWS`]. A full segment
-//! is split on one more bit, so an insertion moves one segment, and occasionally the directory (four bytes for several
-//! rows). A small table is a single segment. Sparse sibling segments are merged, so that scanning a few rows never
-//! passes many empty segments.
+//! million entries. Here a directory maps the top bits of a hash to segments of at most [`SEGMENT_ROWS`]. A full
+//! segment is split on one more bit, so an insertion moves one segment, and occasionally the directory (four bytes for
+//! several entries). A small table is a single segment. Sparse sibling segments are merged, so that scanning a few
+//! entries never passes many empty segments.
 //!
 //! The hash is keyed with the node's secret seed, so that names cannot be chosen to collide in one segment. It is
 //! deterministic for a given seed, so that simulations are reproducible. A scan in hash order ([`Rows::after`]) resumes
-//! from the last row visited and reaches every row that remains, regardless of insertions, removals and splits.
+//! from the last entry visited and reaches every entry that remains, regardless of insertions, removals and splits.
 //!
-//! A command usually looks up a row and then changes it, so the position of the last such lookup is checked first. It
-//! is only a hint, and is verified by comparing the name.
+//! A command usually looks up an entry and then changes it, so the position of the last such lookup is checked first.
+//! It is only a hint, and is verified by comparing the name.
 
 use rand::{Rng, RngExt as _};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::blob::Blob;
 
-/// Rows in a segment at most: what one insertion may have to move.
+/// Entries in a segment at most: what one insertion may have to move.
 const SEGMENT_ROWS: usize = 32;
-/// A segment with at most this many rows may be merged with its sibling.
+/// A segment with at most this many entries may be merged with its sibling.
 const FEW_ROWS: usize = SEGMENT_ROWS / 4;
-/// Siblings are merged only if they have at most this many rows together: half of the split threshold.
+/// Siblings are merged only if they have at most this many entries together: half of the split threshold.
 const JOINED_ROWS: usize = SEGMENT_ROWS / 2;
 /// A directory with more slots for each segment than this is halved.
 const SLOTS_PER_SEGMENT: usize = 4;
-/// The directory has at most one slot for this many rows. With well-distributed hashes it has about half of that.
+/// The directory has at most one slot for this many entries. With well-distributed hashes it has about half of that.
 const ROWS_PER_SLOT: usize = 4;
 /// The maximum number of hash bits used to choose a slot: the width of a slot number.
 const MAX_BITS: usize = u32::BITS as usize;
-/// The number of marks compared at once, as the bytes of one integer.
+/// The number of fingerprints compared at once, as the bytes of one integer.
 const LANES: usize = 8;
 const LOW_BITS: u64 = u64::from_ne_bytes([1; LANES]);
 const HIGH_BITS: u64 = LOW_BITS << 7;
 
-/// Rows by name.
+/// Entries by name.
 #[derive(Debug)]
 pub(crate) struct Rows<V> {
     seed: u64,
-    /// Where a row to change was last found.
+    /// Where an entry to change was last found.
     last: Position,
     table: Table<V>,
 }
 
-/// The position of a row. After an insertion or removal it may refer to another row, or to none.
+/// The position of an entry. After an insertion or removal it may refer to another entry, or to none.
 #[derive(Debug, Clone, Copy, Default)]
 struct Position {
     segment: u32,
@@ -61,7 +61,7 @@ enum Table<V> {
 #[derive(Debug)]
 #[allow(clippy::vec_box)] // so that the vector is small when it grows
 struct Directory<V> {
-    /// Rows of all segments.
+    /// Entries of all segments.
     len: usize,
     /// How many top bits of a hash choose a slot.
     bits: u32,
@@ -78,8 +78,8 @@ struct Segment<V> {
     bits: u32,
     /// The shared bits, padded with zeros.
     shared: u32,
-    /// The low bits of each row's hash, so that a lookup rarely reads a row other than the right one. They are stored
-    /// inline because lookups in a large table are dominated by cache misses.
+    /// The low bits of each entry's hash, so that a lookup rarely reads an entry other than the right one. They are
+    /// stored inline because lookups in a large table are dominated by cache misses.
     marks: [u8; SEGMENT_ROWS],
     rows: Vec<(Blob, V)>,
 }
@@ -110,12 +110,12 @@ impl<V> Rows<V> {
         Some((name, value))
     }
 
-    /// Looks up a row that is about to be changed, and caches its position for the write.
+    /// Looks up an entry that is about to be changed, and caches its position for the write.
     pub(crate) fn aim(&mut self, name: &[u8]) -> Option<&V> {
         self.get_mut(name).map(|value| &*value)
     }
 
-    /// The row, if [`aim`](Self::aim) cached its position and nothing was inserted or removed since.
+    /// The entry, if [`aim`](Self::aim) cached its position and nothing was inserted or removed since.
     pub(crate) fn aimed(&self, name: &[u8]) -> Option<&V> {
         self.at(self.last).filter(|(known, _)| known.is(name)).map(|(_, value)| value)
     }
@@ -125,7 +125,7 @@ impl<V> Rows<V> {
         Some(self.at_mut(self.last))
     }
 
-    /// A row's value; `make` makes it when there is no such row.
+    /// An entry's value; `make` makes it when there is no such entry.
     pub(crate) fn get_or_insert_with(&mut self, name: &[u8], make: impl FnOnce() -> V) -> &mut V {
         match self.find(name) {
             Some(place) => {
@@ -136,7 +136,7 @@ impl<V> Rows<V> {
         }
     }
 
-    /// Puts a row in; returns the value that it replaces.
+    /// Puts an entry in; returns the value that it replaces.
     pub(crate) fn insert(&mut self, name: &[u8], value: V) -> Option<V> {
         if let Some(known) = self.get_mut(name) {
             return Some(std::mem::replace(known, value));
@@ -145,7 +145,7 @@ impl<V> Rows<V> {
         None
     }
 
-    /// Takes a row out.
+    /// Takes an entry out.
     pub(crate) fn remove(&mut self, name: &[u8]) -> Option<(Blob, V)> {
         let (place, seed) = (self.find(name)?, self.seed);
         let row = self.segment_at_mut(place).take(place.index as usize, seed);
@@ -157,7 +157,7 @@ impl<V> Rows<V> {
         Some(row)
     }
 
-    /// Keeps the rows for which `keep` holds.
+    /// Keeps the entries for which `keep` holds.
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(&Blob, &mut V) -> bool) {
         let seed = self.seed;
         let mut len = 0;
@@ -176,7 +176,7 @@ impl<V> Rows<V> {
         self.let_go_when_empty();
     }
 
-    /// All rows, in an order determined by the seed and the history of changes.
+    /// All entries, in an order determined by the seed and the history of changes.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Blob, &V)> + Clone {
         self.segments().flat_map(|segment| &segment.rows).map(|(name, value)| (name, value))
     }
@@ -185,7 +185,7 @@ impl<V> Rows<V> {
         self.iter().map(|(_, value)| value)
     }
 
-    /// The rows after `name` in hash order, whether or not that name exists. All rows for `None`.
+    /// The entries after `name` in hash order, whether or not that name exists. All entries for `None`.
     pub(crate) fn after(&self, name: Option<Blob>) -> impl Iterator<Item = (&Blob, &V)> + use<'_, V> {
         let passed = name.map(|name| (self.hash(&name), name));
         let seed = self.seed;
@@ -209,7 +209,7 @@ impl<V> Rows<V> {
         (&segment.rows, (u64::from(segment.shared) + (1 << (u32::BITS - segment.bits))) as u32)
     }
 
-    /// Probes a random position, which may be empty. Every row is equally likely.
+    /// Probes a random position, which may be empty. Every entry is equally likely.
     pub(crate) fn guess(&self, rng: &mut impl Rng) -> Option<(&Blob, &V)> {
         let (segment, places) = match &self.table {
             Table::Single(segment) => (segment, segment.rows.len().max(1)),
@@ -261,7 +261,7 @@ impl<V> Rows<V> {
         if self.at(self.last).is_some_and(|(known, _)| known.is(name)) { Some(self.last) } else { self.search(name) }
     }
 
-    #[inline(never)] // so that finding a row where the last one was costs no more than that
+    #[inline(never)] // so that finding an entry where the last one was costs no more than that
     fn search(&self, name: &[u8]) -> Option<Position> {
         let hash = self.hash(name);
         let (number, segment) = match &self.table {
@@ -272,7 +272,7 @@ impl<V> Rows<V> {
         Some(Position { segment: number, index: index as u32 })
     }
 
-    /// The row at a position, if any.
+    /// The entry at a position, if any.
     fn at(&self, place: Position) -> Option<&(Blob, V)> {
         let segment = match &self.table {
             Table::Single(segment) => segment,
@@ -281,7 +281,7 @@ impl<V> Rows<V> {
         segment.rows.get(place.index as usize)
     }
 
-    /// The value at a place where one was found.
+    /// The value at a position where one was found.
     fn at_mut(&mut self, place: Position) -> &mut V {
         &mut self.segment_at_mut(place).rows[place.index as usize].1
     }
@@ -293,7 +293,7 @@ impl<V> Rows<V> {
         }
     }
 
-    /// Inserts a row that is known to be absent.
+    /// Inserts an entry that is known to be absent.
     fn push(&mut self, hash: u64, name: Blob, value: V) -> &mut V {
         if let Table::Single(segment) = &mut self.table
             && segment.rows.len() >= SEGMENT_ROWS
@@ -390,7 +390,7 @@ impl<V> Directory<V> {
         self.slots[first..first + covered].fill(index as u32);
     }
 
-    /// Joins the segment of a hash with its other half while both have few rows.
+    /// Joins the segment of a hash with its other half while both have few entries.
     fn join_few(&mut self, hash: u64, seed: u64) {
         while let Some((into, from)) = self.halves_with_few(hash) {
             let bits = self.segments[into].bits as usize;
@@ -408,7 +408,7 @@ impl<V> Directory<V> {
         }
     }
 
-    /// The segment of a hash and its sibling, if both have few rows.
+    /// The segment of a hash and its sibling, if both have few entries.
     fn halves_with_few(&self, hash: u64) -> Option<(usize, usize)> {
         let slot = top_bits(hash, self.bits);
         let index = self.slots[slot] as usize;
@@ -464,14 +464,15 @@ impl<V> Segment<V> {
         self.rows.get(index).is_some_and(|(known, _)| known.is(name))
     }
 
-    /// Stores a row's mark. Rows beyond the segment's normal capacity, caused by hash collisions, need none.
+    /// Stores an entry's fingerprint. Entries beyond the segment's normal capacity, caused by hash collisions, need
+    /// none.
     fn mark(&mut self, index: usize, hash: u64) {
         if let Some(place) = self.marks.get_mut(index) {
             *place = mark(hash);
         }
     }
 
-    /// Grows by a few rows and not by doubling: a segment is small, and there are many.
+    /// Grows by a few entries and not by doubling: a segment is small, and there are many.
     fn push(&mut self, hash: u64, name: Blob, value: V) -> &mut V {
         if self.rows.len() == self.rows.capacity() {
             let more = (self.rows.len() / 4).clamp(1, 4);
@@ -555,7 +556,7 @@ mod tests {
         rows
     }
 
-    /// What must hold of segments and directory between any two calls.
+    /// Checks the invariants of the segments and the directory.
     fn check<V>(rows: &Rows<V>) {
         let Table::Split(directory) = &rows.table else { return };
         assert_eq!(directory.slots.len(), 1 << directory.bits);
@@ -567,7 +568,7 @@ mod tests {
             assert_eq!(directory.by_bits[bits as usize] as usize, counted);
         }
         for (index, segment) in directory.segments.iter().enumerate() {
-            assert!(segment.rows.len() <= SEGMENT_ROWS, "hashes spread");
+            assert!(segment.rows.len() <= SEGMENT_ROWS, "hashes are well distributed");
             for ((name, _), known) in segment.rows.iter().zip(&segment.marks) {
                 let hash = rows.hash(name);
                 let found = directory.slots[top_bits(hash, directory.bits)] as usize;
@@ -614,7 +615,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn does_what_an_ordered_map_does(steps in prop::collection::vec(step(), 0..3000)) {
+        fn behaves_like_a_btree_map(steps in prop::collection::vec(step(), 0..3000)) {
             let (mut rows, mut model) = (Rows::new(1), BTreeMap::new());
             for step in &steps {
                 apply(&mut rows, &mut model, step);
@@ -627,7 +628,7 @@ mod tests {
         }
 
         #[test]
-        fn a_walk_with_changes_in_between_meets_all_that_stay_and_none_twice(
+        fn a_scan_interleaved_with_changes_visits_each_surviving_entry_once(
             before in 0..1500_u32, stretch in 1..400_usize, steps in prop::collection::vec(step(), 0..1500),
         ) {
             let mut rows = filled(0..before);
@@ -662,22 +663,22 @@ mod tests {
         }
         check(&rows);
         assert!(sizes(&rows) <= SEGMENT_ROWS);
-        let Table::Split(directory) = &rows.table else { panic!("it is large") };
+        let Table::Split(directory) = &rows.table else { panic!("a large table has a directory") };
         assert!(directory.slots.len() * ROWS_PER_SLOT <= rows.len(), "{} slots", directory.slots.len());
     }
 
     #[test]
-    fn names_whose_hashes_agree_stay_together_and_take_no_slots() {
+    fn colliding_hashes_do_not_grow_the_directory() {
         let mut rows: Rows<u32> = Rows::new(0);
         for n in 0..2 * SEGMENT_ROWS as u32 {
             assert_eq!(*rows.push(0, name(n)[..].into(), n), n);
         }
-        let Table::Split(directory) = &rows.table else { panic!("it is large") };
+        let Table::Split(directory) = &rows.table else { panic!("a large table has a directory") };
         assert!(directory.slots.len() <= 2 * SEGMENT_ROWS / ROWS_PER_SLOT);
     }
 
     #[test]
-    fn one_seed_gives_one_order_and_another_seed_another() {
+    fn the_seed_determines_the_iteration_order() {
         let order = |seed: u64| -> Vec<u32> {
             let mut rows = Rows::new(seed);
             for n in 0..1000 {
@@ -690,7 +691,7 @@ mod tests {
     }
 
     #[test]
-    fn room_is_given_back_when_rows_go() {
+    fn capacity_is_released_when_entries_are_removed() {
         let mut rows = filled(0..10_000);
         let room = |rows: &Rows<u32>| -> usize { rows.segments().map(|segment| segment.rows.capacity()).sum() };
         let full = room(&rows);
@@ -701,10 +702,10 @@ mod tests {
         assert!(matches!(rows.table, Table::Single(_)));
     }
 
-    /// Empty segments must go with their rows: a walk over what is left of a large table would pass all of them at
+    /// Empty segments must be freed: otherwise a scan of what is left of a large table would pass all of them at
     /// once.
     #[test]
-    fn segments_are_given_back_when_rows_go() {
+    fn segments_are_released_when_entries_are_removed() {
         let by_one =
             |rows: &mut Rows<u32>| (0..100_000).filter(|n| n % 1_000 != 0).for_each(|n| drop(rows.remove(&name(n))));
         let at_once = |rows: &mut Rows<u32>| rows.retain(|_, n| n.is_multiple_of(1_000));
@@ -712,14 +713,14 @@ mod tests {
             let mut rows = filled(0..100_000);
             empty(&mut rows);
             check(&rows);
-            let Table::Split(directory) = &rows.table else { panic!("it has a hundred rows") };
+            let Table::Split(directory) = &rows.table else { panic!("a table of 100 entries has a directory") };
             assert!(directory.segments.len() <= 100 / 4, "{} segments", directory.segments.len());
             assert!(directory.slots.len() <= 100, "{} slots", directory.slots.len());
         }
     }
 
     #[test]
-    fn a_segment_takes_a_line_of_memory() {
+    fn a_segment_is_the_size_of_a_cache_line() {
         assert_eq!(size_of::<Segment<u32>>(), 64);
     }
 }

@@ -1,6 +1,6 @@
-//! What the log says to an operator of this node's data: the words of each line.
+//! Log messages about this node's data.
 //!
-//! The core decides when something is told. What the cluster says of members stands in `told.rs` there.
+//! The core decides when to log; this module only formats. Membership events are logged by the cluster crate.
 
 use headcount_cluster::NodeId;
 use tracing::{error, info, warn};
@@ -106,7 +106,7 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
             "a peer knows writes of this node that this node has not made: two processes run under one \
              incarnation, perhaps after a disk or a machine was copied; stop one of them and start it again"
         ),
-        // The actor hands these to its owner, which tells of them.
+        // The actor hands these to its owner, which logs them.
         StateEvent::Ready(_)
         | StateEvent::DeclareGone(..)
         | StateEvent::ClockAssumed

@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_is_equal_to_any_list_of_the_same_values_and_to_no_other() {
+    fn lists_are_equal_only_with_the_same_values_in_the_same_order() {
         let list = Values::from(vec![Bytes::from("a"), Bytes::from("b")]);
         assert_eq!(list, ["a", "b"]);
         assert_eq!(list, vec!["a", "b"]);
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clone_is_the_same_list() {
+    fn a_clone_shares_the_allocation() {
         let list = Values::from(vec![Bytes::from("a")]);
         assert_eq!(list.clone().as_ptr(), list.as_ptr());
     }

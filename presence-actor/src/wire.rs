@@ -140,38 +140,38 @@ pub(crate) enum Frame {
     /// The sender waits for `Applied` up to this operation. It goes only to nodes that speak
     /// [`LINK_PROTOCOL_WITH_AWAITS`].
     Awaits { seq: u64 },
-    /// An `Ask` that also waits for `needs`, the writes that other home nodes made for the caller. This and the next
-    /// two variants are only sent to nodes that support [`LINK_PROTOCOL_WITH_CAUSALITY`].
+    /// An `Ask` that also waits for `dependencies`, the writes that other home nodes made for the caller. This and the
+    /// next two variants are only sent to nodes that support [`LINK_PROTOCOL_WITH_CAUSALITY`].
     AskAfter { number: u64, command: HomedCommand, after: u64, confirm: bool, needs: WireVector },
     /// An `Answer` that takes effect once the sender's operations up to `after` are applied.
     AnswerAfter { number: u64, outcome: Result<Answer, Refusal>, after: u64 },
     /// Asks for a third node's operations from `first` to `last`, which the receiver has named as a dependency.
     Fetch { first: u64, last: Dot },
-    /// Asks which of these rows the receiver lacks once it has applied `vector`. It goes only to nodes that speak
+    /// Asks which of these entries the receiver lacks once it has applied `vector`. It goes only to nodes that speak
     /// [`LINK_PROTOCOL_WITH_DIGESTS`].
     Compare { id: u64, vector: WireVector, keys: Vec<KeyDigests> },
-    /// The rows that the sender lacked at `vector`, by their ascending indices in the request.
+    /// The entries that the sender lacked at `vector`, by their ascending indices in the request.
     Compared { id: u64, vector: WireVector, missing: Vec<u32> },
 }
 
-/// Digests of some rows of a key.
+/// Digests of some entries of a key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KeyDigests {
     pub(crate) key: Blob,
     pub(crate) rows: Vec<RowDigest>,
 }
 
-/// Where to find a row, and a hash of its tag and content.
+/// Where to find an entry, and a hash of its tag and content.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RowDigest {
     pub(crate) slot: RowSlot,
     pub(crate) seq: u64,
-    /// The row's origin, unless the row is shared.
+    /// The entry's origin, unless the entry is shared.
     pub(crate) owned_by: Option<Origin>,
     pub(crate) hash: u32,
 }
 
-/// The place of a row in its key.
+/// The location of an entry in its key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum RowSlot {
     String,
@@ -190,7 +190,7 @@ pub(crate) struct Subscribers<'a> {
     pub(crate) count: u32,
 }
 
-/// A row's write.
+/// An entry's write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct WireTag {
     pub(crate) origin: Origin,
@@ -199,7 +199,7 @@ pub(crate) struct WireTag {
     pub(crate) stamp: Hlc,
 }
 
-/// A row of a register.
+/// An entry of a register.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum WireContent<'a> {
     Value {
@@ -228,18 +228,18 @@ pub(crate) enum WireExpiry {
     At(WallMs),
 }
 
-/// A piece of a snapshot: a key, or rows of the key named last.
+/// A part of a snapshot: a key, or entries of the key named last.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Part<'a> {
     /// Starts the entries of this key.
     Key(#[serde(borrow)] Raw<'a>),
-    /// A row of the string.
+    /// An entry of the string.
     String(WireTag, #[serde(borrow)] WireContent<'a>),
-    /// A row of a field.
+    /// An entry of a field.
     Field(#[serde(borrow)] Raw<'a>, WireTag, #[serde(borrow)] WireContent<'a>),
-    /// A row of a member.
+    /// An entry of a member.
     Member(#[serde(borrow)] Raw<'a>, WireTag),
-    /// An expiry row.
+    /// An expiry entry.
     Expiry(WireTag, Option<WallMs>),
     /// An element of a list.
     Element(ElementKey, Owner, #[serde(borrow)] Raw<'a>),
@@ -347,7 +347,7 @@ pub(crate) fn decode_op<'a>(run: &mut &'a [u8]) -> Result<Op<'a>, CodecError> {
     Ok(op)
 }
 
-/// Takes a piece of a snapshot off the front of a chunk.
+/// Takes a part of a snapshot off the front of a chunk.
 pub(crate) fn decode_part<'a>(chunk: &mut &'a [u8]) -> Result<Part<'a>, CodecError> {
     let part: Part<'_> = codec::take(chunk)?;
     match &part {

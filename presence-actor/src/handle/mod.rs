@@ -20,7 +20,7 @@ use crate::pubsub::Subscription;
 use crate::pubsub::interest::Kind;
 use crate::pubsub::topics::Family;
 
-/// The owner of a handle's writes, and the family of its subscriptions.
+/// The owner of a handle's writes, and the handle ID of its subscriptions.
 struct Scope {
     owner: Owner,
     family: Family,
@@ -61,7 +61,7 @@ impl fmt::Debug for ClusterPresence {
 }
 
 impl ClusterPresence {
-    /// A handle whose rows are shared.
+    /// A handle whose entries are shared.
     #[doc(hidden)]
     pub fn new(shared: &Arc<Shared>) -> Self {
         Self { scope: Scope::new(shared, |_| Owner::SHARED), within: AckWithin::default(), homed: false }

@@ -1,7 +1,7 @@
 //! Final sequence numbers of forgotten origins.
 //!
-//! They filter late arrivals: a row, operation or version vector of such an origin is compared with the number at which
-//! the origin was forgotten, so it is not mistaken for new data. This costs no traffic, because a node mentions a
+//! They filter late arrivals: an entry, operation or version vector of such an origin is compared with the number at
+//! which the origin was forgotten, so it is not mistaken for new data. This costs no traffic, because a node mentions a
 //! forgotten origin only to peers that mention it first.
 //!
 //! The table is bounded: beyond the limit, the oldest record that no peer mentions is dropped. A peer can only mention
@@ -64,17 +64,17 @@ mod tests {
     use crate::limits::MAX_FORGOTTEN_ORIGINS;
 
     #[test]
-    fn the_cap_takes_the_oldest_of_which_nobody_speaks() {
+    fn the_limit_evicts_the_oldest_origin_that_no_peer_mentions() {
         let mut forgotten = Forgotten::default();
         let many = MAX_FORGOTTEN_ORIGINS as u64;
         (0..many).for_each(|n| forgotten.remember(Origin(n), n + 1));
         forgotten.remember(Origin(0), 0);
-        assert_eq!(forgotten.get(Origin(0)), Some(1), "what was known stays known");
+        assert_eq!(forgotten.get(Origin(0)), Some(1), "a recorded number never decreases");
         forgotten.shrink(MAX_FORGOTTEN_ORIGINS, |_| false);
-        assert_eq!(forgotten.iter().count(), MAX_FORGOTTEN_ORIGINS, "the cap fits");
+        assert_eq!(forgotten.iter().count(), MAX_FORGOTTEN_ORIGINS, "nothing is evicted at the limit");
         forgotten.remember(Origin(many), 7);
         forgotten.shrink(MAX_FORGOTTEN_ORIGINS, |origin| origin <= Origin(1));
-        assert_eq!(forgotten.get(Origin(0)), Some(1), "it is spoken of");
+        assert_eq!(forgotten.get(Origin(0)), Some(1), "a mentioned origin is kept");
         assert_eq!((forgotten.get(Origin(1)), forgotten.get(Origin(2))), (Some(2), None));
         assert_eq!(forgotten.iter().count(), MAX_FORGOTTEN_ORIGINS);
         assert_eq!(forgotten.recall(Origin(many)), Some(7));

@@ -1,7 +1,7 @@
 //! Causal buffer: received operations that wait for their dependencies.
 //!
-//! Per-origin FIFO order is not enough. Q's removal of O's row can arrive before O's addition; applied immediately, it
-//! would remove nothing, and the row would then stay permanently. So the removal waits, and blocks Q's stream. The
+//! Per-origin FIFO order is not enough. Q's removal of O's entry can arrive before O's addition; applied immediately,
+//! it would remove nothing, and the entry would then stay permanently. So the removal waits, and blocks Q's stream. The
 //! buffer is bounded: operations that do not fit are dropped, and anti-entropy fetches them again because the origin's
 //! applied sequence number has not advanced.
 
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cap_refuses_the_operation_past_it_and_keeps_the_rest() {
+    fn an_operation_over_the_limit_is_rejected_and_earlier_ones_are_kept() {
         let mut inbox = Inbox::default();
         assert!(inbox.push(1, &vec![0; MAX_INBOX_BYTES]));
         assert!(!inbox.push(2, &[0]));

@@ -2,12 +2,13 @@
 //!
 //! Each origin's writes form a stream of operations, numbered from 1 without gaps and applied in that order on every
 //! node. One number, [`OriginState::applied`], therefore describes what this node has from an origin, and together
-//! these numbers form the version vector. Delivery is causal: an operation that observed another origin's row is
-//! buffered until that row's dot is covered ([`inbox`]), so that a removal cannot overtake what it removes.
+//! these numbers form the version vector. Delivery is causal: an operation that observed another origin's entry is
+//! buffered until that entry's dot is covered ([`inbox`]), so that a removal cannot overtake what it removes.
 //!
 //! An origin that is Gone and has no data left on any node is *forgotten*: its index is reused, and only its sequence
-//! number is retained for a while ([`forgotten`]). With persistence, rows outlive thousands of origins, so an origin is
-//! forgotten even though it still has rows. It is then *dormant*: it keeps its index, but appears in no version vector.
+//! number is retained for a while ([`forgotten`]). With persistence, entries outlive thousands of origins, so an origin
+//! is forgotten even though it still has entries. It is then *dormant*: it keeps its index, but appears in no version
+//! vector.
 
 mod forgotten;
 pub(crate) mod inbox;
@@ -45,17 +46,17 @@ pub(crate) struct Origins {
     list: Vec<OriginState>,
     free: Vec<OriginIx>,
     by_origin: BTreeMap<Origin, OriginIx>,
-    /// Origins that are forgotten but still referenced by rows.
+    /// Origins that are forgotten but still referenced by entries.
     dormant: BTreeMap<Origin, OriginIx>,
     gone: BTreeSet<Origin>,
     /// Those that have written anything.
     written: BTreeSet<Origin>,
     pub(crate) forgotten: Forgotten,
-    /// The same origins under the same indices, with the data needed to read rows.
+    /// The same origins under the same indices, with the data needed to read entries.
     authors: Authors,
 }
 
-/// The part that is enough for reading rows.
+/// The part that is enough for reading entries.
 impl Deref for Origins {
     type Target = Authors;
 
@@ -124,7 +125,7 @@ impl Origins {
         let released: BTreeMap<Origin, OriginIx> = self.dormant.extract_if(.., |_, ix| !is_named(*ix)).collect();
         if !released.is_empty() {
             self.free.extend(released.values());
-            // Their last rows were only just removed.
+            // Their last entries were only just removed.
             self.forgotten.renew(|origin| released.contains_key(&origin));
         }
     }
@@ -143,7 +144,7 @@ impl Origins {
         !self.dormant.is_empty()
     }
 
-    /// The index by which rows name an origin, dormant or not.
+    /// The index by which entries name an origin, dormant or not.
     pub(crate) fn author(&self, origin: Origin) -> Option<OriginIx> {
         self.find(origin).or_else(|| self.dormant.get(&origin).copied())
     }

@@ -143,19 +143,19 @@ mod tests {
     }
 
     #[test]
-    fn runs_stand_together_and_respect_both_bounds() {
+    fn runs_are_contiguous_and_respect_both_bounds() {
         let log = log(1, 10, 100);
         let run = log.run(3, 10, 250).unwrap();
         assert_eq!((run.first, run.count, run.bytes.len()), (3, 2, 200));
         let run = log.run(3, 3, 10_000).unwrap();
         assert_eq!((run.count, run.bytes), (1, &[3_u8; 100][..]));
-        assert_eq!(log.run(3, 10, 1).unwrap().count, 1, "one operation goes however large it is");
+        assert_eq!(log.run(3, 10, 1).unwrap().count, 1, "a run has at least one operation, however large");
         assert_eq!(log.run(11, 10, 100), None);
         assert_eq!(log.run(11, 20, 100), None);
     }
 
     #[test]
-    fn pruning_takes_whole_segments_and_reaches_says_what_is_left() {
+    fn pruning_removes_whole_segments_and_updates_the_covered_range() {
         let mut log = log(1, 200, 1000);
         let bytes = log.bytes();
         log.prune_through(100, 1);
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sealed_log_is_pruned_whatever_came_after() {
+    fn a_closed_segment_is_pruned_regardless_of_later_appends() {
         let mut log = log(1, 3, 10);
         log.seal();
         log.append(4, 9, |bytes| bytes.push(4));
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_starts_the_log_anew() {
+    fn a_sequence_gap_resets_the_log() {
         let mut log = log(1, 3, 10);
         log.append(9, 0, |bytes| bytes.push(9));
         assert_eq!(log.first(), Some(9));

@@ -12,10 +12,10 @@ use super::present::{PresenceRef, Presences, Present};
 use super::rows::parse_field;
 use crate::dot::OriginIx;
 
-/// Rows of tracked sessions.
+/// Entries of tracked sessions.
 #[derive(Debug, Default)]
 pub(crate) struct Copied {
-    /// The field and the meta of each row, one after the other.
+    /// The field and the meta of each entry, one after the other.
     bytes: Vec<u8>,
     rows: Vec<Row>,
     /// The names of their authors.
@@ -38,7 +38,7 @@ struct Session<'a> {
 }
 
 impl Copied {
-    /// Creates an empty copy with capacity for `rows` entries.
+    /// Creates an empty copy with capacity for this many entries.
     pub(crate) fn with_room(rows: usize) -> Self {
         Self { rows: Vec::with_capacity(rows), ..Self::default() }
     }

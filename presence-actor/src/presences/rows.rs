@@ -7,7 +7,7 @@ use super::present::PresenceRef;
 /// The prefix of every topic's key.
 pub(crate) const KEY_PREFIX: &[u8] = b"headcount:presence:";
 
-/// The key of a topic's rows.
+/// The key of a topic's entries.
 pub(crate) fn key_of(topic: &[u8]) -> Bytes {
     [KEY_PREFIX, topic].concat().into()
 }
@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn topics_and_keys_may_hold_any_bytes_and_never_meet() {
+    fn topics_and_keys_may_contain_any_bytes_without_colliding() {
         assert_ne!(key_of(b"a:b"), key_of(b"a"));
         let reference = PresenceRef::new(Origin(u64::MAX), 7);
         for key in [&b""[..], b":", b"\xff\0", b"0123456789abcdef0123456789abcdef"] {

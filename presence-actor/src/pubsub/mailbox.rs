@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_subscriber_loses_the_oldest_and_is_told_how_many() {
+    fn a_slow_subscriber_loses_the_oldest_events_and_receives_a_gap() {
         let mailbox = Mailbox::new(2);
         assert_eq!([1, 2, 3].map(|n| mailbox.push(message(n))), [0, 0, 1]);
         mailbox.close();

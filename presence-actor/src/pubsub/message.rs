@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_is_encoded_alike_from_parts() {
+    fn encoding_from_parts_equals_encoding_the_whole_payload() {
         for length in [0, 1, 250, 251, 65_536] {
             let payload = vec![7; length];
             let (start, end) = payload.split_at(length / 3);

@@ -89,7 +89,7 @@ mod tests {
 
     use super::*;
 
-    /// Of few letters, so that many patterns begin alike and many topics match.
+    /// Uses a small alphabet, so that many patterns share a prefix and many topics match.
     fn pattern() -> impl Strategy<Value = Vec<u8>> {
         prop::collection::vec(prop::sample::select(&b"aaabb:**?[]^-\\"[..]), 0..7)
     }
@@ -115,7 +115,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_topic_finds_the_patterns_that_trying_each_would_find(
+        fn matching_finds_the_same_patterns_as_a_linear_search(
             steps in prop::collection::vec(step(), 0..200), topics in prop::collection::vec(topic(), 50),
         ) {
             let (mut patterns, mut model) = (Patterns::new(1), BTreeMap::new());

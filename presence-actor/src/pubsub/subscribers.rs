@@ -30,14 +30,15 @@ pub struct Subscribers {
 }
 
 impl Subscribers {
-    /// Creates an empty registry that hashes names with `seed`. `abandoned` is called under a lock with each name that
-    /// loses its last subscriber, and must not call back into the registry.
+    /// Creates an empty registry that hashes names with `seed`. `on_unsubscribed` is called under a lock with each name
+    /// that loses its last subscriber, and must not call back into the registry.
     pub fn new(limits: Limits, seed: u64, abandoned: impl Fn(Kind, &[u8]) + Send + Sync + 'static) -> Arc<Self> {
         Arc::new(Self { topics: Mutex::new(Topics::new(seed)), limits, abandoned: Box::new(abandoned) })
     }
 
-    /// Adds a subscriber to a name, for a handle (`family`) and its session (zero for none). `added` is told whether
-    /// this is the name's first subscriber. It runs under the same lock, so that the backend sees changes in order.
+    /// Adds a subscriber to a name, for a handle (`handle_id`) and its session (zero for none). `on_added` receives
+    /// whether this is the name's first subscriber. It runs under the same lock, so that the backend sees changes in
+    /// order.
     ///
     /// # Errors
     /// [`Error::TooLarge`](crate::Error::TooLarge), [`Error::TooMany`](crate::Error::TooMany).
@@ -128,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn the_backend_hears_of_the_first_and_of_the_last_subscriber_of_a_name() {
+    fn the_backend_is_notified_of_the_first_and_last_subscriber() {
         let abandoned = Arc::new(Mutex::new(Vec::new()));
         let heard = Arc::clone(&abandoned);
         let all = Subscribers::new(Limits::default(), 0, move |kind, name| heard.lock().push((kind, name.to_vec())));
@@ -144,13 +145,13 @@ mod tests {
         assert_eq!(abandoned.lock().len(), 0);
         assert_eq!(all.unsubscribe(b"t", 1), 1);
         assert_eq!(*abandoned.lock(), [(Kind::Topic, b"t".to_vec())]);
-        assert_eq!(first.next().now_or_never(), Some(None), "it has ended");
+        assert_eq!(first.next().now_or_never(), Some(None), "the subscription has ended");
         drop(first);
-        assert_eq!(abandoned.lock().len(), 1, "and is not ended twice");
+        assert_eq!(abandoned.lock().len(), 1, "the backend is notified only once");
     }
 
     #[test]
-    fn what_is_queued_at_an_unsubscribe_still_arrives() {
+    fn queued_messages_are_delivered_after_unsubscribe() {
         let all = Subscribers::new(Limits::default(), 0, |_, _| {});
         let (mut subscription, ()) = all.subscribe(Kind::Topic, b"t", 1, 0, |_| ()).unwrap();
         all.deliver(Kind::Topic, b"t", &message("before"));
@@ -161,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_takes_its_subscriptions_along_and_no_others() {
+    fn ending_a_session_ends_only_its_subscriptions() {
         let all = Subscribers::new(Limits::default(), 0, |_, _| {});
         let (_shared, ()) = all.subscribe(Kind::Topic, b"t", 1, 0, |_| ()).unwrap();
         let (mut of_session, ()) = all.subscribe(Kind::Pattern, b"t*", 2, 7, |_| ()).unwrap();

@@ -52,7 +52,7 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// Creates the receiver for `mailbox`. `end` unregisters the subscription.
+    /// Creates the receiver for `mailbox`. `on_drop` unregisters the subscription.
     pub(crate) fn new(mailbox: Arc<Mailbox<Event>>, end: impl FnOnce() + Send + Sync + 'static) -> Self {
         Self { mailbox, end: Some(Box::new(end)) }
     }

@@ -120,7 +120,7 @@ impl Topics {
         }
     }
 
-    /// The audiences that a message is for, each with its pattern if it has one.
+    /// The subscriber groups that a message is for, each with its pattern if it has one.
     fn audiences_of<'a>(&'a self, topic: &'a [u8]) -> impl Iterator<Item = (Option<&'a [u8]>, &'a Audience)> {
         let exact = self.audiences.get(Kind::Topic, topic).map(|audience| (None, audience));
         exact.into_iter().chain(self.audiences.matching(topic).map(|audience| (Some(&*audience.name), audience)))
@@ -174,7 +174,7 @@ impl Topics {
         listened + self.remove_where(kind, name, |subscriber| subscriber.id == id) > 0
     }
 
-    /// Ends the subscriptions to a topic that a family made. Returns how many there were.
+    /// Ends the subscriptions to a topic that a handle or its clones made. Returns how many there were.
     pub(crate) fn remove_family(&mut self, kind: Kind, name: &[u8], family: Family) -> usize {
         self.remove_where(kind, name, |subscriber| subscriber.family == family)
     }
@@ -225,8 +225,8 @@ impl Topics {
         }
     }
 
-    /// Delivers a message to every matching subscriber. `keep` is called at most once to make an owned payload, which
-    /// the last subscriber takes without cloning.
+    /// Delivers a message to every matching subscriber. `to_owned` is called at most once to make an owned payload,
+    /// which the last subscriber takes without cloning.
     pub(crate) fn deliver(&self, topic: &[u8], payload: &[u8], keep: impl FnOnce(&[u8]) -> Bytes) -> Delivered {
         let exact = self.audiences.get(Kind::Topic, topic);
         let mut recipients = exact
@@ -270,7 +270,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listener_is_told_of_lost_messages_whose_topics_are_unknown() {
+    fn a_listener_is_notified_of_lost_messages_with_unknown_topics() {
         #[derive(Debug, Default)]
         struct Ear(AtomicBool);
 

@@ -34,9 +34,9 @@ struct Author {
 #[derive(Debug, Default)]
 pub(crate) struct Authors {
     list: Vec<Author>,
-    /// The number of authors that may own hidden rows. Zero enables the fast path in which every row is visible.
+    /// The number of authors that may own hidden entries. Zero enables the fast path in which every entry is visible.
     veiled: usize,
-    /// Visibility version: increases whenever rows become visible or hidden, which invalidates cached reads.
+    /// Visibility version: increases whenever entries become visible or hidden, which invalidates cached reads.
     sight: u32,
 }
 
@@ -76,22 +76,22 @@ impl Authors {
         self.list[ix.index()].standing
     }
 
-    /// Whether some rows may be invisible.
+    /// Whether some entries may be invisible.
     pub(crate) fn any_veiled(&self) -> bool {
         self.veiled > 0
     }
 
-    /// The visibility version, which changes whenever rows become visible or hidden.
+    /// The visibility version, which changes whenever entries become visible or hidden.
     pub(crate) fn sight(&self) -> u32 {
         self.sight
     }
 
-    /// Whether readers see a row: it is shared, or its owner is Up.
+    /// Whether readers see an entry: it is shared, or its owner is Up.
     pub(crate) fn sees(&self, tag: &Tag) -> bool {
         tag.owner.is_shared() || self.standing(tag.origin) == Standing::Up
     }
 
-    /// Whether rows of this owner may still be added.
+    /// Whether entries of this owner may still be added.
     pub(crate) fn admits(&self, author: OriginIx, owner: Owner) -> bool {
         owner.is_shared() || self.standing(author) != Standing::Gone
     }

@@ -1,6 +1,6 @@
 //! Before-images of watched keys, and their comparison with the current state.
 //!
-//! Only the slots that an operation names are recorded, unless it can show or hide others: if the key has rows of
+//! Only the slots that an operation names are recorded, unless it can show or hide others: if the key has entries of
 //! another type, everything is recorded, because the write may change which type is visible.
 
 use std::collections::BTreeMap;
@@ -125,7 +125,7 @@ pub(crate) struct Before {
 }
 
 impl Before {
-    /// The state of a key that is touched for the first time. `entry` is `None` if the key does not exist.
+    /// The state of a key that is touched for the first time. `state` is `None` if the key does not exist.
     pub(crate) fn new(entry: Option<&Entry>, authors: &Authors) -> Self {
         let seen = entry.and_then(|entry| Seen::new(entry, authors)).map(|seen| (seen.shape, seen.deadline));
         Self { seen, spots: BTreeMap::new(), whole: false, skipped: 0 }
@@ -174,7 +174,7 @@ impl Before {
         }
     }
 
-    /// The differences to what readers see now; `entry` is `None` when they do not see the key.
+    /// The differences to what readers see now; `state` is `None` when they do not see the key.
     pub(crate) fn changes(
         self,
         key: &Blob,

@@ -8,10 +8,10 @@ use super::register::{Content, Row, ValueExpiry};
 use super::walk::Piece;
 use crate::dot::Tag;
 
-/// Hashes rows.
+/// Hashes entries.
 pub(crate) struct Digest<'a> {
     authors: &'a Authors,
-    /// The row that is being hashed, each part after its length.
+    /// The entry that is being hashed, each part after its length.
     row: Vec<u8>,
     bytes: usize,
 }
@@ -26,7 +26,7 @@ impl<'a> Digest<'a> {
         self.bytes
     }
 
-    /// The sum of the hashes of a key's rows.
+    /// The sum of the hashes of a key's entries.
     pub(crate) fn of_entry(&mut self, key: &[u8], entry: &Entry) -> u64 {
         let mut sum = 0_u64;
         let mut add = |piece| self.hash_piece(key, piece, |_, hash| sum = sum.wrapping_add(hash));
@@ -44,7 +44,7 @@ impl<'a> Digest<'a> {
         sum
     }
 
-    /// Calls `visit` with the hash of each row of a piece.
+    /// Calls `visit` with the hash of each entry of a scan item.
     pub(crate) fn hash_piece(&mut self, key: &[u8], piece: Piece<'_>, mut visit: impl FnMut(&Tag, u64)) {
         match piece {
             Piece::String(row) => visit(&row.tag, self.hash_row(0, key, &[], row)),

@@ -1,4 +1,4 @@
-//! The contents of one key: its rows of each type, and its expiry.
+//! The contents of one key: its entries of each type, and its expiry.
 //!
 //! A key usually has one type. If two nodes write different types concurrently, both are kept and only one is visible,
 //! because the hidden one may be all that survives later removals.
@@ -25,10 +25,10 @@ use crate::rows::Rows;
 /// A hash's fields.
 #[derive(Debug)]
 pub(crate) struct Fields {
-    /// Rows are added and removed through [`change`](Self::change), which keeps `counts` up to date.
+    /// Entries are added and removed through [`change`](Self::change), which keeps `counts` up to date.
     pub(crate) rows: Rows<Register>,
     counts: OwnerCounts,
-    /// A cached value derived from the rows, with the [`Authors::sight`] at which it was computed. Every path to a
+    /// A cached value derived from the entries, with the [`Authors::sight`] at which it was computed. Every path to a
     /// `&mut Fields` clears it.
     kept: Mutex<Option<(u32, Arc<dyn Any + Send + Sync>)>>,
 }
@@ -59,7 +59,7 @@ impl Fields {
         self.counts.visible(self.rows.len(), authors, walk)
     }
 
-    /// Changes the rows of a field. The field is stored for as long as it has any.
+    /// Changes the entries of a field. The field is stored for as long as it has any.
     pub(crate) fn change(&mut self, field: &[u8], change: impl FnOnce(&mut Register)) {
         let register = self.rows.get_or_insert_with(field, Register::default);
         let before = self.counts.owners(register.tags());
@@ -86,7 +86,7 @@ impl Fields {
     }
 }
 
-/// One key's rows.
+/// One key's entries.
 #[derive(Debug)]
 pub(crate) enum Entry {
     String(Register),
@@ -148,7 +148,7 @@ impl Entry {
         }
     }
 
-    /// The rows of a field, or of the string.
+    /// The entries of a field, or of the string.
     pub(crate) fn register(&self, field: Option<&[u8]>) -> Option<&Register> {
         match field {
             None => Some(self.string()),
@@ -238,7 +238,7 @@ impl Entry {
         }
     }
 
-    /// Whether it is a string without rows, which any type may replace.
+    /// Whether it is a string without entries, which any type may replace.
     fn is_bare(&self) -> bool {
         matches!(self, Self::String(string) if string.is_empty())
     }
@@ -264,12 +264,12 @@ impl Entry {
 }
 
 impl Entry {
-    /// Whether nothing is stored, expiry rows included.
+    /// Whether nothing is stored, expiry entries included.
     pub(crate) fn is_empty(&self) -> bool {
         self.holds_no_data() && self.expiry().is_empty()
     }
 
-    /// Whether nothing but expiry rows is stored.
+    /// Whether nothing but expiry entries is stored.
     pub(crate) fn holds_no_data(&self) -> bool {
         match self {
             Self::String(string) => string.is_empty(),
@@ -290,7 +290,7 @@ impl Entry {
         self.holds_no_data() && !self.expiry().is_empty()
     }
 
-    /// Whether rows of another type than this are stored.
+    /// Whether entries of another type than this are stored.
     pub(crate) fn holds_other_than(&self, shape: Type) -> bool {
         (shape != Type::String && !self.string().is_empty())
             || (shape != Type::Set && self.set().is_some())
@@ -298,7 +298,7 @@ impl Entry {
             || (shape != Type::List && self.list().is_some())
     }
 
-    /// Whether rows of more than one type are stored.
+    /// Whether entries of more than one type are stored.
     pub(crate) fn is_mixed(&self) -> bool {
         matches!(self, Self::Various(various) if various.types() > 1)
     }
@@ -337,7 +337,7 @@ impl Entry {
         newest.into_iter().filter_map(|(newest, shape)| Some((newest?, shape))).max().map(|(_, shape)| shape)
     }
 
-    /// The deadline in force, hidden rows included.
+    /// The deadline in force, hidden entries included.
     pub(crate) fn deadline(&self, authors: &Authors) -> Option<Deadline> {
         let string = match self {
             Self::Set(_) | Self::Hash(_) | Self::List(_) => return None,
@@ -351,7 +351,7 @@ impl Entry {
         }
     }
 
-    /// The tags of all rows.
+    /// The tags of all entries.
     pub(crate) fn tags(&self) -> impl Iterator<Item = crate::dot::Tag> {
         let fields = self.hash().into_iter().flat_map(|hash| hash.rows.values()).flat_map(|field| field.rows.iter());
         let members = self.set().into_iter().flat_map(|set| set.rows.values()).flat_map(|tags| tags.iter());
@@ -402,7 +402,7 @@ impl Entry {
         self.tidy();
     }
 
-    /// Removes the expiry rows that match `doomed`.
+    /// Removes the expiry entries that match `should_remove`.
     pub(crate) fn drop_expiry(&mut self, key: &[u8], doomed: impl Fn(&ExpiryRow) -> bool, ledger: &mut Ledger) {
         if self.expiry().is_empty() {
             return;
@@ -416,7 +416,7 @@ impl Entry {
         });
     }
 
-    /// Marks the expiry of the observed values as superseded by an expiry row.
+    /// Marks the expiry of the observed values as superseded by an expiry entry.
     pub(crate) fn supersede_value_expiry(&mut self, erase: &Erase<'_>) {
         if self.string().is_empty() {
             return;
@@ -449,7 +449,7 @@ impl Entry {
 }
 
 impl Various {
-    /// The number of types that have rows.
+    /// The number of types that have entries.
     fn types(&self) -> usize {
         let stored = [!self.string.is_empty(), self.set.is_some(), self.hash.is_some(), self.list.is_some()];
         stored.into_iter().filter(|stored| *stored).count()
@@ -476,7 +476,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_takes_what_its_string_takes() {
+    fn a_key_state_is_the_size_of_a_register() {
         assert_eq!(size_of::<Entry>(), size_of::<Register>());
     }
 }

@@ -15,20 +15,20 @@ pub(crate) struct ErasedCount<'a> {
     pub(crate) total: i64,
 }
 
-/// Which rows an operation removes within its scope.
+/// Which entries an operation removes within its scope.
 #[derive(Debug)]
 pub(crate) struct Erase<'a> {
     /// The author of the removal. It has observed all its own earlier writes.
     pub(crate) author: OriginIx,
     /// The removing operation's sequence number.
     pub(crate) seq: u64,
-    /// Sorted, because a long-lived key can have rows from thousands of origins.
+    /// Sorted, because a long-lived key can have entries from thousands of origins.
     pub(crate) dots: SmallVec<[(OriginIx, u64); 1]>,
     pub(crate) counts: Vec<ErasedCount<'a>>,
 }
 
 impl Erase<'_> {
-    /// Whether the operation had observed the write of this row.
+    /// Whether the operation had observed the write of this entry.
     pub(crate) fn covers(&self, tag: &Tag) -> bool {
         if tag.origin == self.author {
             return tag.seq < self.seq;

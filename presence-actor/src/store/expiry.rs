@@ -1,4 +1,4 @@
-//! Key expiry: expiry rows and the deadline queue.
+//! Key expiry: expiry entries and the deadline queue.
 //!
 //! Every node hides a key at its deadline by its own clock, but does not remove it locally. The origin that set the
 //! deadline removes the key with an ordinary operation, so a concurrent write or extension survives on every node
@@ -12,7 +12,7 @@ use crate::blob::Blob;
 use crate::dot::{OriginIx, Tag};
 use crate::rows::Rows;
 
-/// The row written by an `EXPIRE` or `PERSIST`.
+/// The entry written by an `EXPIRE` or `PERSIST`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ExpiryRow {
     pub(crate) tag: Tag,
@@ -26,7 +26,7 @@ pub(crate) struct Deadline {
     pub(crate) set_by: OriginIx,
 }
 
-/// Resolves concurrent expiry rows into the effective deadline.
+/// Resolves concurrent expiry entries into the effective deadline.
 pub(crate) fn in_force(rows: &[ExpiryRow]) -> Option<Deadline> {
     let mut latest: Option<(Deadline, u64)> = None;
     for row in rows {

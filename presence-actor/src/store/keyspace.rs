@@ -1,8 +1,8 @@
 //! The keyspace: all keys, and the only place where operations change them.
 //!
 //! [`Keyspace::apply`] treats local and remote writes alike. Everything that the author decided (replies, types,
-//! observations) is in the operation, so applying it is deterministic. Invariant: afterwards the indexes (row counts,
-//! owners, deadlines, type conflicts) agree with the key's rows.
+//! observations) is in the operation, so applying it is deterministic. Invariant: afterwards the indexes (entry counts,
+//! owners, deadlines, type conflicts) agree with the key's entries.
 
 use std::collections::BTreeSet;
 
@@ -29,19 +29,19 @@ use crate::rows::Rows;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Effect {
     Whole,
-    /// Only its removals. The operation was applied before, and more rows that it removes have arrived since.
+    /// Only its removals. The operation was applied before, and more entries that it removes have arrived since.
     Erasure,
 }
 
 #[derive(Debug)]
 pub(crate) struct Keyspace {
-    /// The hash seed for the rows of all keys.
+    /// The hash seed for the entries of all keys.
     pub(crate) seed: u64,
     pub(crate) keys: Rows<Entry>,
     pub(crate) ledger: Ledger,
     pub(crate) deadlines: Deadlines,
     pub(crate) spent: Spent,
-    /// Whether anybody could send a snapshot that lacks what is recorded in `spent`.
+    /// Whether anybody could send a snapshot that lacks what is recorded in `tombstones`.
     pub(crate) keep_spent: bool,
     mixed: BTreeSet<Blob>,
     /// Keys that have a deadline but no data, left over from concurrent removals.
@@ -56,7 +56,7 @@ pub(crate) struct Keyspace {
 }
 
 impl Keyspace {
-    /// Creates an empty keyspace that hashes rows with `seed`.
+    /// Creates an empty keyspace that hashes entries with `seed`.
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             seed,
@@ -74,12 +74,12 @@ impl Keyspace {
         }
     }
 
-    /// Keys with rows of more than one type.
+    /// Keys with entries of more than one type.
     pub(crate) fn type_conflicts(&self) -> usize {
         self.mixed.len()
     }
 
-    /// Whether any row or counter tombstone references an origin.
+    /// Whether any entry or counter tombstone references an origin.
     pub(crate) fn names(&self, origin: OriginIx) -> bool {
         self.ledger.rows_of(origin) > 0 || self.spent.names(origin)
     }
@@ -173,7 +173,7 @@ impl Keyspace {
         }
     }
 
-    /// Removes the observed rows of fields, and writes their new values unless their owner is Gone.
+    /// Removes the observed entries of fields, and writes their new values unless their owner is Gone.
     fn replace_fields(
         &mut self,
         key: &[u8],
@@ -242,7 +242,7 @@ impl Keyspace {
         });
     }
 
-    /// Drops the rows that an owner has at a place of the [`Ledger`].
+    /// Drops the entries that an owner has at a location of the [`Ledger`].
     pub(crate) fn drop_place(&mut self, place: &(Blob, OwnedSlot), origin: OriginIx, owner: Owner, authors: &Authors) {
         self.watches.touch_place(&self.keys, place, authors);
         let (key, slot) = place;
@@ -307,9 +307,9 @@ impl Keyspace {
         }
     }
 
-    /// A number that is equal on two nodes exactly when they hold the same rows.
+    /// A number that is equal on two nodes exactly when they hold the same entries.
     ///
-    /// A sum over rows, so that no order matters; rows are named by authors as on the wire, never by indices.
+    /// A sum over entries, so that no order matters; entries are named by authors as on the wire, never by indices.
     pub(crate) fn digest(&self, authors: &Authors) -> u64 {
         let mut digest = Digest::new(authors);
         self.keys.iter().map(|(key, entry)| digest.of_entry(key, entry)).fold(0, u64::wrapping_add)

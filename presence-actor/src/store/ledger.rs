@@ -1,8 +1,8 @@
-//! Row counts by origin, and the index of rows by owner.
+//! Entry counts by origin, and the index of entries by owner.
 //!
-//! Rows are counted by origin to decide when an origin can be forgotten. An owner's rows are removed together, so they
-//! are indexed to avoid a scan of all keys. All code that adds or removes a row must update the ledger;
-//! `core/invariants.rs` checks that it agrees with the rows.
+//! Entries are counted by origin to decide when an origin can be forgotten. An owner's entries are removed together, so
+//! they are indexed to avoid a scan of all keys. All code that adds or removes an entry must update the ledger;
+//! `core/invariants.rs` checks that it agrees with the entries.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::blob::Blob;
 use crate::dot::{OriginIx, Owner, Tag};
 use crate::element::ElementKey;
 
-/// The location of a row within its key.
+/// The location of an entry within its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Slot<'a> {
     String,
@@ -21,7 +21,7 @@ pub(crate) enum Slot<'a> {
     Expiry,
 }
 
-/// The location of an ephemeral row, as stored in the owner index.
+/// The location of an ephemeral entry, as stored in the owner index.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum OwnedSlot {
     String,
@@ -31,10 +31,10 @@ pub(crate) enum OwnedSlot {
     Element(Box<ElementKey>),
 }
 
-/// Row locations, with the owner's row count at each. A tree, because it grows without a rehashing pause.
+/// Entry locations, with the owner's entry count at each. A tree, because it grows without a rehashing pause.
 pub(crate) type Places = BTreeMap<(Blob, OwnedSlot), u32>;
 
-/// Row counts, memory accounting and the owner index.
+/// Entry counts, memory accounting and the owner index.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     rows: usize,
@@ -55,7 +55,7 @@ impl Ledger {
         self.rows
     }
 
-    /// The bytes accounted to keys and rows.
+    /// The bytes accounted to keys and entries.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -74,12 +74,12 @@ impl Ledger {
         self.reserved_keys
     }
 
-    /// How many rows an origin has written.
+    /// How many entries an origin has written.
     pub(crate) fn rows_of(&self, origin: OriginIx) -> usize {
         self.rows_of.get(origin.index()).copied().unwrap_or(0)
     }
 
-    /// Records a new row whose value has `value` bytes.
+    /// Records a new entry whose value has `value` bytes.
     pub(crate) fn added(&mut self, key: &[u8], slot: Slot<'_>, tag: &Tag, value: usize) {
         self.rows += 1;
         self.bytes += cost::of_row(key, slot, !tag.owner.is_shared(), value);
@@ -93,7 +93,7 @@ impl Ledger {
         }
     }
 
-    /// Records the removal of a row whose value had `value` bytes.
+    /// Records the removal of an entry whose value had `value` bytes.
     pub(crate) fn removed(&mut self, key: &[u8], slot: Slot<'_>, tag: &Tag, value: usize) {
         self.rows -= 1;
         self.bytes -= cost::of_row(key, slot, !tag.owner.is_shared(), value);
@@ -113,48 +113,48 @@ impl Ledger {
         }
     }
 
-    /// Records that a row's value changed in size.
+    /// Records that an entry's value changed in size.
     pub(crate) fn resized(&mut self, before: usize, after: usize) {
         self.bytes = self.bytes + cost::of_value(after) - cost::of_value(before);
     }
 
-    /// Whether an owner has any row.
+    /// Whether an owner has any entry.
     pub(crate) fn owns_any(&self, origin: OriginIx, owner: Owner) -> bool {
         self.owned.contains_key(&(origin, owner))
     }
 
-    /// Any one location of an owner's rows, and its row count there.
+    /// Any one location of an owner's entries, and its entry count there.
     pub(crate) fn any_place(&self, origin: OriginIx, owner: Owner) -> Option<((Blob, OwnedSlot), usize)> {
         self.owned.get(&(origin, owner))?.last_key_value().map(|(place, rows)| (place.clone(), *rows as usize))
     }
 
-    /// All places of an owner's rows.
+    /// All locations of an owner's entries.
     pub(crate) fn places(&self, origin: OriginIx, owner: Owner) -> Vec<(Blob, OwnedSlot)> {
         self.owned.get(&(origin, owner)).map(|places| places.keys().cloned().collect()).unwrap_or_default()
     }
 
-    /// All places of an origin's owned rows.
+    /// All locations of an origin's owned entries.
     pub(crate) fn places_of(&self, origin: OriginIx) -> impl Iterator<Item = &(Blob, OwnedSlot)> {
         self.owned.range((origin, Owner::SHARED)..=(origin, Owner(u32::MAX))).flat_map(|(_, places)| places.keys())
     }
 
-    /// The owners of an origin that have rows.
+    /// The owners of an origin that have entries.
     pub(crate) fn owners(&self, origin: OriginIx) -> Vec<Owner> {
         self.owned.range((origin, Owner::SHARED)..=(origin, Owner(u32::MAX))).map(|((_, owner), _)| *owner).collect()
     }
 
-    /// An owner of an origin that has rows.
+    /// An owner of an origin that has entries.
     pub(crate) fn any_owner(&self, origin: OriginIx) -> Option<Owner> {
         self.owned.range((origin, Owner::SHARED)..=(origin, Owner(u32::MAX))).next().map(|((_, owner), _)| *owner)
     }
 
-    /// Where each owner's rows are.
+    /// Where each owner's entries are.
     #[cfg(test)]
     pub(crate) fn owned(&self) -> &BTreeMap<(OriginIx, Owner), Places> {
         &self.owned
     }
 
-    /// Origins with owned rows, and how many places they hold.
+    /// Origins with owned entries, and how many locations they hold.
     pub(crate) fn owned_by_origin(&self) -> BTreeMap<OriginIx, usize> {
         let mut counts = BTreeMap::new();
         for ((origin, _), places) in &self.owned {

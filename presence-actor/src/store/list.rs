@@ -1,4 +1,4 @@
-//! The list CRDT: one row for each element.
+//! The list CRDT: one entry for each element.
 //!
 //! The pushing node assigns an element's position once: one beyond the last position that it sees at that end. The
 //! order is therefore the same everywhere and independent of clocks: an element follows those that its pusher had seen.
@@ -105,7 +105,7 @@ impl List {
         }
     }
 
-    /// Removes an element if it matches `doomed`.
+    /// Removes an element if it matches `should_remove`.
     pub(crate) fn drop_row(
         &mut self,
         key: &[u8],
@@ -118,7 +118,7 @@ impl List {
         }
     }
 
-    /// Removes the elements that match `doomed`.
+    /// Removes the elements that match `should_remove`.
     pub(crate) fn drop_rows(&mut self, key: &[u8], doomed: impl Fn(&ElementKey, &Tag) -> bool, ledger: &mut Ledger) {
         self.elements.retain(|name, element| {
             let tag = element.tag(name);

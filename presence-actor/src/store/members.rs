@@ -1,8 +1,8 @@
-//! The add-wins set CRDT: each member has one row for each origin and owner whose addition has not been removed.
+//! The add-wins set CRDT: each member has one entry for each origin and owner whose addition has not been removed.
 //!
-//! A member is in the set while any of its rows is visible. Rows of different owners do not replace each other: a
+//! A member is in the set while any of its entries is visible. Entries of different owners do not replace each other: a
 //! player whom two servers add to a lobby stays until both are gone. The member list is cached so that repeated reads
-//! copy nothing; adding or removing a row invalidates the cache.
+//! copy nothing; adding or removing an entry invalidates the cache.
 
 use headcount_cluster::{Hlc, Origin};
 use parking_lot::Mutex;
@@ -18,7 +18,7 @@ use crate::limits::MAX_KEPT_LIST;
 use crate::rows::Rows;
 use crate::values::Values;
 
-/// The rows of one member.
+/// The entries of one member.
 pub(crate) type Tags = Few<Tag>;
 
 #[derive(Debug)]
@@ -90,7 +90,7 @@ impl Members {
             .max()
     }
 
-    /// Adds a member; an earlier row of the same origin and owner is replaced.
+    /// Adds a member; an earlier entry of the same origin and owner is replaced.
     pub(crate) fn add(&mut self, key: &[u8], member: &[u8], tag: Tag, ledger: &mut Ledger) {
         if let Some(tags) = self.rows.get_mut(member) {
             if let Some(known) = tags.iter_mut().find(|known| known.origin == tag.origin && known.owner == tag.owner) {
@@ -102,7 +102,7 @@ impl Members {
             let before = self.counts.owners(tags.iter().copied());
             tags.push(tag);
             self.counts.replace(&before, self.counts.owners(tags.iter().copied()));
-            // A row of another owner may show a member that was hidden.
+            // An entry of another owner may show a member that was hidden.
             self.kept.get_mut().list = None;
         } else {
             self.kept.get_mut().list = None;
@@ -115,14 +115,14 @@ impl Members {
         ledger.added(key, Slot::Member(member), &tag, 0);
     }
 
-    /// Puts a row in place of an earlier one of the same origin and owner. Returns whether there is one.
+    /// Puts an entry in place of an earlier one of the same origin and owner. Returns whether there is one.
     pub(crate) fn renew(&mut self, member: &[u8], tag: Tag) -> bool {
         let tags = self.rows.get_mut(member);
         let known = tags.and_then(|tags| tags.iter_mut().find(|known| tag.succeeds(known)));
         known.map(|known| *known = tag).is_some()
     }
 
-    /// Removes a member's rows that match `doomed`.
+    /// Removes a member's entries that match `should_remove`.
     pub(crate) fn drop_member(
         &mut self,
         key: &[u8],
@@ -146,7 +146,7 @@ impl Members {
         }
     }
 
-    /// Removes all rows that match `doomed`.
+    /// Removes all entries that match `should_remove`.
     pub(crate) fn drop_rows(&mut self, key: &[u8], doomed: impl Fn(&[u8], &Tag) -> bool, ledger: &mut Ledger) {
         self.kept.get_mut().list = None;
         self.rows.retain(|member, tags| {

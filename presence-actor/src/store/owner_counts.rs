@@ -1,7 +1,8 @@
-//! Counts of ephemeral entries by their owners, so that the length of a large key is known without a walk.
+//! Counts of ephemeral items (members, fields or elements) by owner, so that the length of a large key is known without
+//! a scan.
 //!
-//! A member, field or element is hidden when none of its rows is shared and none of their origins is Up. The counts are
-//! kept by the set of those origins, so they stay valid when a node goes Down or returns.
+//! A member, field or element is hidden when none of its entries is shared and none of their origins is Up. The counts
+//! are kept by the set of those origins, so they stay valid when a node goes Down or returns.
 
 use std::collections::BTreeMap;
 
@@ -10,25 +11,25 @@ use smallvec::SmallVec;
 use super::authors::{Authors, Standing};
 use crate::dot::{OriginIx, Tag};
 
-/// Keys with at most this many entries have no counts, because a scan is as cheap. Small in tests, so that all
+/// Keys with at most this many items have no counts, because a scan is as cheap. Small in tests, so that all
 /// simulations exercise the counts.
 const FEW_ENTRIES: usize = if cfg!(test) { 1 } else { 64 };
 
-/// The sorted origins of an entry's rows. Empty when one of the rows is shared, or there is none.
+/// The sorted origins of an item's entries. Empty when one of the entries is shared, or there is none.
 pub(crate) type Owners = SmallVec<[OriginIx; 4]>;
 
-/// How many entries of a key have each set of [`Owners`]; `None` until the key is large.
+/// How many items of a key have each set of [`Owners`]; `None` until the key is large.
 #[derive(Debug, Default)]
 #[allow(clippy::box_collection)] // most keys are small, and pay for one pointer
 pub(crate) struct OwnerCounts(Option<Box<BTreeMap<Owners, usize>>>);
 
 impl OwnerCounts {
-    /// The owners of an entry with these rows, for [`replace`](Self::replace).
+    /// The owners of an item with these entries, for [`replace`](Self::replace).
     pub(crate) fn owners(&self, tags: impl IntoIterator<Item = Tag>) -> Owners {
         if self.0.is_some() { owners(tags) } else { Owners::new() }
     }
 
-    /// Updates the counts after an entry's owners have changed.
+    /// Updates the counts after an item's owners have changed.
     pub(crate) fn replace(&mut self, before: &Owners, after: Owners) {
         let Some(counts) = self.0.as_mut().filter(|_| *before != after) else { return };
         if let Some(count) = counts.get_mut(before) {
@@ -47,7 +48,7 @@ impl OwnerCounts {
         self.0.is_none() && entries > FEW_ENTRIES
     }
 
-    /// The counts of a key with these entries.
+    /// The counts of a key with these items.
     pub(crate) fn of<T: IntoIterator<Item = Tag>>(len: usize, entries: impl Iterator<Item = T>) -> Self {
         if len <= FEW_ENTRIES {
             return Self(None);
@@ -57,7 +58,7 @@ impl OwnerCounts {
         counts
     }
 
-    /// How many of a key's `stored` entries readers see. Calls `walk` only for a small key.
+    /// How many of a key's `stored` items readers see. Calls `scan` only for a small key.
     pub(crate) fn visible(&self, stored: usize, authors: &Authors, walk: impl FnOnce() -> usize) -> usize {
         if !authors.any_veiled() {
             return stored;
@@ -93,7 +94,7 @@ mod tests {
     use crate::life::Age;
 
     #[test]
-    fn a_large_key_is_not_walked_while_a_node_is_down() {
+    fn a_large_key_is_not_scanned_while_a_node_is_down() {
         let [up, down] = [0, 1].map(OriginIx::new);
         let mut authors = Authors::default();
         for ix in [up, down] {
@@ -107,6 +108,6 @@ mod tests {
             vec![tag(down, Owner::NODE), tag(down, Owner::SHARED)],
         ];
         let counts = OwnerCounts::of(3, entries.into_iter());
-        assert_eq!(counts.visible(3, &authors, || panic!("the key is walked")), 2);
+        assert_eq!(counts.visible(3, &authors, || panic!("the key was scanned")), 2);
     }
 }

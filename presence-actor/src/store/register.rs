@@ -1,6 +1,6 @@
-//! Registers: the rows of one string or hash field.
+//! Registers: the entries of one string or hash field.
 //!
-//! A register usually has one row. Concurrent writes leave several, and all are kept, because visibility depends on
+//! A register usually has one entry. Concurrent writes leave several, and all are kept, because visibility depends on
 //! which owners are alive: discarding the loser immediately would make nodes diverge if they detect a failure at
 //! different times. The last writer by (timestamp, origin) wins. Counter contributions are added to that value if it is
 //! an integer, and form the value by themselves if there is none.
@@ -44,7 +44,7 @@ pub(crate) struct Contribution {
     pub(crate) erased: i64,
 }
 
-/// The content of a row.
+/// The content of an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Content<'a> {
     Value { value: &'a Blob, expiry: ValueExpiry },
@@ -67,7 +67,7 @@ pub(crate) struct Row {
     held: Held,
 }
 
-/// The stored content. It is the size of a value, because data that few rows need is stored out of line.
+/// The stored content. It is the size of a value, because data that few entries need is stored out of line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Held {
     /// A value whose key does not expire.
@@ -111,7 +111,7 @@ impl Row {
         }
     }
 
-    /// Marks a value's expiry as superseded by an expiry row.
+    /// Marks a value's expiry as superseded by an expiry entry.
     pub(crate) fn supersede_expiry(&mut self) {
         match &mut self.held {
             Held::Lasting(value) => {
@@ -185,7 +185,7 @@ impl Desk<'_> {
     }
 }
 
-/// The rows of a slot.
+/// The entries of a slot.
 #[derive(Debug, Default)]
 pub(crate) struct Register {
     pub(crate) rows: Few<Row, Summary>,
@@ -202,7 +202,7 @@ impl Register {
         self.rows.iter().map(|row| row.tag)
     }
 
-    /// The value that counts as last written, among rows for which `sees` holds.
+    /// The value that counts as last written, among entries for which `is_visible` holds.
     pub(crate) fn winner(&self, authors: &Authors, sees: impl Fn(&Tag) -> bool) -> Option<(&Tag, &Blob, ValueExpiry)> {
         self.rows
             .iter()
@@ -225,7 +225,7 @@ impl Register {
         self.summary().map_or_else(look, |summary| summary.view(authors.sight(), look))
     }
 
-    /// Computes the visible value by scanning all rows.
+    /// Computes the visible value by scanning all entries.
     pub(crate) fn look(&self, authors: &Authors) -> Option<View<'_>> {
         let winner = self.winner(authors, |tag| authors.sees(tag)).map(|(_, value, _)| value);
         let mut counted = false;
@@ -253,7 +253,7 @@ impl Register {
         self.summary().map_or_else(look, |summary| summary.expiry(look))
     }
 
-    /// The cached summary, if there are many rows.
+    /// The cached summary, if there are many entries.
     fn summary(&self) -> Option<&Summary> {
         self.rows.note().filter(|_| self.rows.len() > FEW_ROWS)
     }
@@ -268,7 +268,7 @@ impl Register {
         self.rows.iter().filter(|row| row.tag.origin == origin && row.tag.owner == owner).find_map(Row::contribution)
     }
 
-    /// Removes the observed rows. From a contribution that has grown since, removes only the observed part.
+    /// Removes the observed entries. From a contribution that has grown since, removes only the observed part.
     pub(crate) fn erase(&mut self, erase: &Erase<'_>, desk: &mut Desk<'_>) {
         self.rows.retain(|row| {
             if erase.covers(&row.tag) {
@@ -288,7 +288,7 @@ impl Register {
         });
     }
 
-    /// Puts a value in place of what was observed. Where that is one value of the same owner, the row stays.
+    /// Puts a value in place of what was observed. Where that is one value of the same owner, the entry stays.
     pub(crate) fn replace(
         &mut self,
         erase: &Erase<'_>,
@@ -304,7 +304,7 @@ impl Register {
         self.put(tag, value, expiry, desk);
     }
 
-    /// Overwrites a non-expiring value in place if it is the only row and has the same author and owner. Returns
+    /// Overwrites a non-expiring value in place if it is the only entry and has the same author and owner. Returns
     /// whether it did.
     pub(crate) fn rewrite(&mut self, tag: Tag, value: &[u8], ledger: &mut Ledger) -> bool {
         let Few::One(Row { tag: known, held: Held::Lasting(held) }) = &mut self.rows else { return false };
@@ -361,7 +361,7 @@ impl Register {
         self.rows.push(row);
     }
 
-    /// Removes the rows that match `doomed`, for owners that have left.
+    /// Removes the entries that match `should_remove`, for owners that have left.
     pub(crate) fn drop_rows(&mut self, doomed: impl Fn(&Tag) -> bool, desk: &mut Desk<'_>) {
         self.rows.retain(|row| {
             let keep = !doomed(&row.tag);
@@ -387,7 +387,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_takes_what_its_tag_and_its_value_take() {
+    fn an_entry_is_the_size_of_its_tag_and_value() {
         assert_eq!((size_of::<Tag>(), size_of::<Row>(), size_of::<Register>()), (24, 40, 40));
         assert_eq!(size_of::<crate::store::members::Tags>(), 24);
     }

@@ -1,12 +1,12 @@
-//! Counter tombstones: contributions that were erased whole (*spent*), and how far.
+//! Counter tombstones: contributions that were erased whole, and how far.
 //!
 //! A node that has 6 of origin A's contribution may load a snapshot from a node that had seen 5 and deleted them. The
-//! snapshot has no row and its vector covers the deletion, so only the tombstone says that 1 is left. Operations need
+//! snapshot has no entry and its vector covers the deletion, so only the tombstone says that 1 is left. Operations need
 //! no tombstones, because each step carries the total that it continues.
 //!
 //! A tombstone is therefore needed only while its origin may have made steps that have not been applied here. Once
-//! they are applied, the row itself says how much was erased. Only the tombstones of absent origins are kept for long,
-//! and those origins add no contributions meanwhile, so their number is bounded by the data that was stored.
+//! they are applied, the entry itself says how much was erased. Only the tombstones of absent origins are kept for
+//! long, and those origins add no contributions meanwhile, so their number is bounded by the data that was stored.
 //!
 //! Tombstones are dropped in generations. A generation belongs to one origin, and is closed by a *barrier*: this node's
 //! version vector, which covers all erasures in the generation.
@@ -167,7 +167,7 @@ impl Spent {
         });
     }
 
-    /// Drops the largest generations until at most `most_bytes` are left. Returns how many tombstones they had.
+    /// Drops the largest generations until at most `max_bytes` are left. Returns how many tombstones they had.
     pub(crate) fn evict(&mut self, most_bytes: usize) -> usize {
         let mut bytes: usize = self.generations.values().map(|generation| generation.bytes).sum();
         let mut evicted = 0;
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_walk_in_single_steps_meets_each_tombstone_once() {
+    fn a_scan_in_single_steps_visits_each_tombstone_once() {
         let keys = [
             key(0, b"ab", None),
             key(0, b"ab", Some(b"")),

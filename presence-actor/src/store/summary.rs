@@ -1,7 +1,7 @@
-//! Cached summaries of slots with many rows, so that only the first read after a change scans them.
+//! Cached summaries of slots with many entries, so that only the first read after a change scans them.
 //!
-//! A counter has a row for each session that incremented it, possibly thousands. The summary is stored next to the
-//! rows, and any change to them invalidates it ([`Few`](crate::few::Few)).
+//! A counter has an entry for each session that incremented it, possibly thousands. The summary is stored next to the
+//! entries, and any change to them invalidates it ([`Few`](crate::few::Few)).
 
 use std::cell::OnceCell;
 
@@ -10,11 +10,11 @@ use parking_lot::Mutex;
 use super::register::{ValueExpiry, View};
 use crate::dot::OriginIx;
 
-/// Slots with at most this many rows have no summary, because a scan is as cheap. In tests two rows are enough, so that
-/// all simulations exercise it.
+/// Slots with at most this many entries have no summary, because a scan is as cheap. In tests two entries are enough,
+/// so that all simulations exercise it.
 pub(super) const FEW_ROWS: usize = if cfg!(test) { 1 } else { 64 };
 
-/// Read results cached since the rows last changed. Has its own lock, because readers hold the state lock in shared
+/// Read results cached since the entries last changed. Has its own lock, because readers hold the state lock in shared
 /// mode.
 #[derive(Debug, Default)]
 pub(crate) struct Summary(Mutex<Option<Box<Found>>>);
@@ -27,7 +27,7 @@ struct Found {
 }
 
 impl Summary {
-    /// The visible value at this `sight`. Calls `look` unless a number is cached.
+    /// The visible value at this visibility version. Calls `compute` unless a number is cached.
     pub(super) fn view<'a>(&self, sight: u32, look: impl FnOnce() -> Option<View<'a>>) -> Option<View<'a>> {
         let mut found = self.0.lock();
         let known = &mut found.get_or_insert_default().number;
@@ -43,7 +43,7 @@ impl Summary {
         view
     }
 
-    /// The expiry that the rows set. Calls `look` only the first time.
+    /// The expiry that the entries set. Calls `compute` only the first time.
     pub(super) fn expiry(
         &self,
         look: impl FnOnce() -> Option<(OriginIx, ValueExpiry)>,

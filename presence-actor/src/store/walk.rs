@@ -1,7 +1,7 @@
-//! Incremental scan of all rows, which tolerates changes between its steps.
+//! Incremental scan of all entries, which tolerates changes between its steps.
 //!
-//! It visits keys, and the pieces of each key, in hash order ([`Rows::after`](crate::rows::Rows::after)) or list order.
-//! The cursor identifies the last piece visited, so every piece that exists throughout the scan is visited once,
+//! It visits keys, and the items of each key, in hash order ([`Rows::after`](crate::rows::Rows::after)) or list order.
+//! The cursor identifies the last item visited, so every item that exists throughout the scan is visited once,
 //! whatever else is added, removed or moved. Values are yielded one at a time, because each may fill a frame.
 
 use std::ops::ControlFlow;
@@ -27,10 +27,10 @@ pub(crate) enum Piece<'a> {
     Field(&'a Blob, &'a Row),
 }
 
-/// Which row of a register, by origin and sequence number.
+/// Which entry of a register, by origin and sequence number.
 type Dot = (OriginIx, u64);
 
-/// The position of a piece. Pieces are grouped by kind, in the order of these variants.
+/// The position of a scan item. Items are grouped by kind, in the order of these variants.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Stop {
     String(Dot),
@@ -61,7 +61,7 @@ impl Piece<'_> {
         }
     }
 
-    /// How many rows it has.
+    /// How many entries it has.
     pub(crate) fn rows(&self) -> usize {
         match self {
             Self::Expiry(rows) => rows.len(),
@@ -78,7 +78,7 @@ impl Cursor {
 }
 
 impl Keyspace {
-    /// Whether a scan that stops after this piece has visited some but not all contributions to a counter.
+    /// Whether a scan that stops after this item has visited some but not all contributions to a counter.
     pub(crate) fn splits_counter(&self, key: &[u8], piece: Piece<'_>) -> bool {
         let (field, last) = match piece {
             Piece::String(row) => (None, dot(row)),
@@ -115,7 +115,7 @@ impl Keyspace {
 }
 
 impl Entry {
-    /// The pieces after one; all when none is given.
+    /// The items after one; all when none is given.
     fn pieces_after(&self, seen: Option<Stop>) -> impl Iterator<Item = Piece<'_>> + use<'_> {
         let string = matches!(seen, None | Some(Stop::String(_))).then_some(self.string());
         let expiry = matches!(seen, None | Some(Stop::String(_))) && !self.expiry().is_empty();
@@ -147,7 +147,8 @@ impl Entry {
     }
 }
 
-/// The rows of a register after one, by origin and number: a row that stays keeps its place or moves towards the end.
+/// The entries of a register after one, by origin and number: an entry that stays keeps its position or moves towards
+/// the end.
 fn rows_after(register: &Register, seen: Option<Dot>) -> impl Iterator<Item = &Row> {
     let mut rows: SmallVec<[&Row; 1]> = register.rows.iter().filter(|row| seen < Some(dot(row))).collect();
     rows.sort_unstable_by_key(|row| dot(row));

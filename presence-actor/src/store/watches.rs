@@ -1,10 +1,10 @@
 //! Watch registry and change detection.
 //!
 //! A change is the difference, slot by slot, between what readers see before and after an operation. This one rule
-//! covers hidden rows, expired keys, merged snapshots and plain writes, and never reports anything invisible. Code that
-//! is about to change a watched key first *touches* it, which records the affected slots (`before.rs`) for comparison
-//! afterwards. Watched keys are not copied, so watching a million keys costs nothing until they change, and a change
-//! costs only what it touches. Without watchers the overhead is a single check.
+//! covers hidden entries, expired keys, merged snapshots and plain writes, and never reports anything invisible. Code
+//! that is about to change a watched key first *touches* it, which records the affected slots (`before.rs`) for
+//! comparison afterwards. Watched keys are not copied, so watching a million keys costs nothing until they change, and
+//! a change costs only what it touches. Without watchers the overhead is a single check.
 //!
 //! Invariant: between two inputs, every touched key has been reported. Watchers then agree with readers, except that a
 //! key's expiry may not have been reported yet. Keys whose expiry has been reported are in `expired`.
@@ -160,7 +160,7 @@ impl Watches {
         !self.is_empty() && self.any_watcher(key)
     }
 
-    #[inline(never)] // so that a write of which nobody hears pays for no more than the question
+    #[inline(never)] // so that an unwatched write pays only for the check in `covers`
     fn any_watcher(&self, key: &[u8]) -> bool {
         self.muted.as_deref() != Some(key) && self.watchers(key).next().is_some()
     }
@@ -228,7 +228,7 @@ impl Watches {
         }
     }
 
-    /// An owner's rows at a place are about to change, or to be hidden or shown.
+    /// An owner's entries at a location are about to change, or to be hidden or shown.
     pub(crate) fn touch_place(&mut self, rows: &Rows<Entry>, (key, slot): &(Blob, OwnedSlot), authors: &Authors) {
         if self.is_empty() {
             return;
@@ -242,7 +242,7 @@ impl Watches {
     }
 
     /// Records what an operation is about to change. `first` identifies the first element that it pushes. The end of a
-    /// session touches the locations of its rows individually instead.
+    /// session touches the locations of its entries individually instead.
     pub(crate) fn touch_scope(
         &mut self,
         rows: &Rows<Entry>,

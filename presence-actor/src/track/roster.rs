@@ -11,7 +11,7 @@ use headcount_cluster::WallMs;
 use crate::core::State;
 use crate::presences::{Diff, Presences, Present};
 
-/// Which rows may have changed since the last diff.
+/// Which entries may have changed since the last diff.
 #[derive(Debug)]
 pub(crate) enum Changed {
     /// Any of them.

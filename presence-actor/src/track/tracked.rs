@@ -25,7 +25,7 @@ impl Tracked {
         let written =
             presence.begin(|data, owner, now| data.track(lasting_no_longer(owner), &row_key, key, meta, now))?;
         let (reference, field) = written.value.clone();
-        // From here on the guard removes the row, also when the confirmation fails or the caller drops this future.
+        // From here on the guard removes the entry, also when the confirmation fails or the caller drops this future.
         let tracked = Self { presence: presence.clone(), row_key, field, reference };
         presence.confirm(Ok(written)).await?;
         Ok(tracked)
@@ -57,7 +57,7 @@ fn lasting_no_longer(handle: Owner) -> Owner {
 
 impl Drop for Tracked {
     fn drop(&mut self) {
-        // A node that has left has told its peers to drop what it owned.
+        // This fails only after the node has left, and its peers then drop its ephemeral entries anyway.
         let _ = self.presence.write(|state, _, now| state.replica.hdel(&self.row_key, &[&self.field], now));
     }
 }
