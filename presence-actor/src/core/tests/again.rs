@@ -1,4 +1,4 @@
-//! Writing again what one has written: what takes the short path, what does not, and that nobody can tell.
+//! The overwrite fast path: which writes take it, and that its result equals that of the general path.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -20,7 +20,7 @@ use crate::store::watches::Selector;
 
 const SHARED: Owner = Owner::SHARED;
 
-/// A key of each type that has a short path, written by node 0 and known to node 1.
+/// One key of each type that has a fast path, written by node 0 and replicated to node 1.
 fn world() -> World {
     let mut world = World::new(2);
     let (state, now) = (&mut world.nodes[0], world.now);
@@ -31,7 +31,7 @@ fn world() -> World {
     world
 }
 
-/// Writes it again, on the short path if it may: returns whether it did.
+/// Tries an overwrite on the fast path. Returns whether the fast path was taken.
 type Again = fn(&mut State, Owner, WallMs) -> bool;
 
 const AGAIN: [(&str, Again); 3] = [
@@ -40,7 +40,7 @@ const AGAIN: [(&str, Again); 3] = [
     ("a member", |state, owner, now| state.replica.sadd_again(owner, b"m", b"a", now)),
 ];
 
-/// Writes all three again. Returns which took the short path; where one did not, nothing may have changed.
+/// Overwrites all three keys. Returns which took the fast path, and asserts that the others changed nothing.
 fn again(state: &mut State, owner: Owner, now: WallMs) -> [bool; 3] {
     AGAIN.map(|(what, again)| {
         let changes = state.changes();
@@ -54,7 +54,7 @@ fn again(state: &mut State, owner: Owner, now: WallMs) -> [bool; 3] {
 }
 
 #[test]
-fn an_author_writes_again_what_only_he_has_written() {
+fn a_node_overwrites_its_own_entries_on_the_fast_path() {
     let mut world = world();
     let now = world.now;
     let written = world.nodes[0].written();
@@ -69,7 +69,7 @@ fn an_author_writes_again_what_only_he_has_written() {
 
 type Do = fn(&mut State, WallMs);
 
-/// What happens at node 0, and which of string, field and member it keeps off the short path.
+/// An action on node 0, and whether it disables the fast path for the string, the field and the member.
 const OFF: &[(&str, Do, [bool; 3])] = &[
     (
         "a deadline",
@@ -118,7 +118,7 @@ const OFF: &[(&str, Do, [bool; 3])] = &[
 ];
 
 #[test]
-fn what_makes_a_write_more_than_a_new_value_keeps_it_off_the_short_path() {
+fn a_write_that_changes_more_than_the_value_skips_the_fast_path() {
     for (what, happens, off) in OFF {
         let mut world = world();
         let now = world.now;
@@ -128,11 +128,11 @@ fn what_makes_a_write_more_than_a_new_value_keeps_it_off_the_short_path() {
 }
 
 #[test]
-fn what_others_have_written_is_not_written_again() {
+fn entries_of_other_writers_skip_the_fast_path() {
     let mut world = world();
     let now = world.now;
-    assert_eq!(again(&mut world.nodes[1], SHARED, now), [false; 3], "another node's rows");
-    assert_eq!(again(&mut world.nodes[0], Owner::NODE, now), [false; 3], "another owner's rows");
+    assert_eq!(again(&mut world.nodes[1], SHARED, now), [false; 3], "another node's entries");
+    assert_eq!(again(&mut world.nodes[0], Owner::NODE, now), [false; 3], "another owner's entries");
     world.nodes[1].replica.sadd(SHARED, b"m", &[b"a"], now).unwrap();
     world.nodes[1].replica.set(SHARED, b"s", b"x", None, now).unwrap();
     world.nodes[1].replica.hset(SHARED, b"h", &[b"f", b"x"], now).unwrap();
@@ -140,13 +140,13 @@ fn what_others_have_written_is_not_written_again() {
     assert_eq!(
         again(&mut world.nodes[0], SHARED, now),
         [false, false, true],
-        "only its own row of a member is its to renew"
+        "a node renews only its own entry for a member"
     );
     world.settle();
     world.assert_converged();
 }
 
-/// Two worlds with one history: in the second nothing takes the short path.
+/// Two worlds that run the same steps. The second never uses the fast path.
 struct Twins {
     short: World,
     general: World,
@@ -208,12 +208,12 @@ impl Twins {
     }
 }
 
-/// A value with room in its row, or one that needs more.
+/// A value that may or may not fit the space of the existing entry.
 fn value(seed: u8) -> Vec<u8> {
     vec![seed; usize::from(seed % 24)]
 }
 
-/// The operations that are kept of an origin, as bytes.
+/// An origin's operation log, as bytes.
 fn logged(origin: &OriginState) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut next = origin.log.first().unwrap_or(1);
@@ -234,11 +234,11 @@ fn heard(mailbox: &Mailbox<WatchEvent>) -> Vec<WatchEvent> {
     std::iter::from_fn(next).collect()
 }
 
-/// Steps among which writing again is common.
+/// Steps with frequent overwrites.
 fn steps(nodes: usize) -> impl Strategy<Value = Vec<Step>> {
     let owner = prop_oneof![3 => Just(SHARED), 1 => Just(Owner::NODE), 1 => Just(Owner::session(0))];
     let (key, item) = (0_u8..3, 0_u8..2);
-    // A type to each key, mostly, so that few are refused.
+    // Mostly one type for each key, so that few writes are rejected.
     let write = prop_oneof![
         (0_u8..1, any::<u8>()).prop_map(|(k, v)| Write::Set(k, v)),
         (owner.clone(), 1_u8..2, item.clone(), any::<u8>()).prop_map(|(o, k, f, v)| Write::Hset(o, k, f, v)),
@@ -253,7 +253,7 @@ proptest! {
     #![proptest_config(cases())]
 
     #[test]
-    fn nobody_can_tell_which_path_a_write_took(
+    fn the_fast_path_and_the_general_path_give_the_same_state(
         (nodes, steps) in (1_usize..4).prop_flat_map(|nodes| (Just(nodes), steps(nodes))),
         watched in any::<bool>(),
     ) {

@@ -1,7 +1,6 @@
-//! Every cap that is not a command's own argument: at the cap all is well, one past it something named happens.
+//! Resource limits: each is tested at its bound and just beyond it.
 //!
-//! The caps of a command's arguments are in [`super::commands`], the inbox's and that of forgotten origins with them,
-//! those of calls in [`super::homed`].
+//! Limits on command arguments are tested in [`super::commands`], and limits on calls with the atomic commands.
 
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -26,7 +25,7 @@ const SHARED: Owner = Owner::SHARED;
 const NOW: WallMs = WallMs(1_000_000);
 
 #[test]
-fn over_its_memory_a_node_refuses_what_adds_and_goes_on_with_all_else() {
+fn over_the_memory_limit_only_commands_that_add_data_are_rejected() {
     let mut node = State::local(Limits::default(), 0);
     node.replica.set(SHARED, b"k", &[b'x'; 1000], None, NOW).unwrap();
     node.replica.sadd(SHARED, b"s", &[b"a"], NOW).unwrap();
@@ -40,7 +39,7 @@ fn over_its_memory_a_node_refuses_what_adds_and_goes_on_with_all_else() {
     assert_eq!(
         node.replica.set(SHARED, b"k", b"", None, NOW),
         refused,
-        "one past it, even where less would be stored, as Redis has it"
+        "over the limit even a write that would free memory is rejected, as in Redis"
     );
     assert_eq!(node.replica.sadd(SHARED, b"s", &[b"c"], NOW).map(drop), refused);
     assert_eq!(node.replica.hset(SHARED, b"h", &[b"f", b"v"], NOW).map(drop), refused);
@@ -55,11 +54,11 @@ fn over_its_memory_a_node_refuses_what_adds_and_goes_on_with_all_else() {
     assert_eq!(node.replica.compare_and_set(b"k", Some(&[b'x'; 1000]), None, None, None, NOW), Ok(Answer::Flag(true)));
     assert!(node.replica.set(SHARED, b"k", b"v", None, NOW).is_ok(), "there is room again");
     node.replica.del(&[b"k", b"s"], NOW).unwrap();
-    assert_eq!(node.stats().memory_bytes, 0, "what is gone costs nothing");
+    assert_eq!(node.stats().memory_bytes, 0, "deleted keys use no memory");
 }
 
 #[test]
-fn what_peers_write_is_taken_beyond_the_cap_and_counted() {
+fn replicated_writes_are_accepted_and_counted_beyond_the_memory_limit() {
     let limits = Limits { max_memory_bytes: 2_000, ..Limits::default() };
     let mut world = World::with(2, &limits);
     while world.nodes[0].replica.sadd(SHARED, b"s", &[&[b'x'; 100]], world.now).is_ok() {
@@ -73,14 +72,14 @@ fn what_peers_write_is_taken_beyond_the_cap_and_counted() {
     world.settle();
     world.assert_converged();
     let [a, b] = [0, 1].map(|node| world.nodes[node].stats().memory_bytes);
-    assert_eq!(a, b, "the account is the same wherever the rows came from");
+    assert_eq!(a, b, "local and replicated entries use the same memory");
     assert!(a > 2_000);
     let now = world.now;
     assert!(matches!(world.nodes[1].replica.set(SHARED, b"k", b"v", None, now), Err(Error::OutOfMemory { .. })));
 }
 
 #[test]
-fn a_subscriber_queue_holds_its_messages_and_counts_those_past_it() {
+fn a_full_subscriber_queue_drops_messages_and_reports_a_gap() {
     let mut node = State::local(Limits { subscriber_queue: 3, ..Limits::default() }, 0);
     let family = node.open_family();
     let (_, mailbox, _) = node.subscribe(Kind::Topic, b"t", family, SHARED).unwrap();
@@ -99,7 +98,7 @@ fn a_subscriber_queue_holds_its_messages_and_counts_those_past_it() {
 }
 
 #[test]
-fn a_peer_queue_takes_messages_up_to_its_bytes_and_drops_and_counts_those_past_it() {
+fn a_full_peer_queue_drops_and_counts_messages_but_no_operations() {
     let mut world = World::new(2);
     let (family, now) = (world.nodes[1].open_family(), world.now);
     world.nodes[1].subscribe(Kind::Topic, b"t", family, SHARED).unwrap();
@@ -116,7 +115,7 @@ fn a_peer_queue_takes_messages_up_to_its_bytes_and_drops_and_counts_those_past_i
 }
 
 #[test]
-fn logs_together_stay_within_their_bytes() {
+fn operation_logs_stay_within_their_total_size_limit() {
     let mut world = World::with(2, &Limits { oplog_bytes: 200_000, ..Limits::default() });
     world.cut(0, 1);
     for n in 0..3_000 {
@@ -130,11 +129,11 @@ fn logs_together_stay_within_their_bytes() {
     assert!(held > 0 && held <= 200_000, "{held}");
     world.link(0, 1);
     world.settle();
-    assert_eq!(world.nodes[1].scard(b"s", world.now), Ok(3_000), "a snapshot brings what the log does not reach");
+    assert_eq!(world.nodes[1].scard(b"s", world.now), Ok(3_000), "a snapshot replaces the pruned log");
 }
 
 #[test]
-fn a_snapshot_larger_than_may_be_held_is_dropped_and_reported() {
+fn an_oversized_snapshot_is_dropped_and_reported() {
     let run = |snapshot_bytes: usize| {
         let mut world = World::with(1, &Limits { oplog_bytes: 0, ..Limits::default() });
         world.fill(0, "s", 2_000);
@@ -155,7 +154,7 @@ fn a_snapshot_larger_than_may_be_held_is_dropped_and_reported() {
 }
 
 #[test]
-fn a_clock_ahead_by_the_cap_is_followed_and_one_past_it_is_reported() {
+fn clock_skew_is_reported_only_beyond_the_limit() {
     let reported = |ahead_ms: u64| {
         let mut world = World::with(2, &Limits { max_clock_skew: Duration::from_mins(1), ..Limits::default() });
         let then = world.now.plus_ms(ahead_ms);
@@ -168,7 +167,7 @@ fn a_clock_ahead_by_the_cap_is_followed_and_one_past_it_is_reported() {
 }
 
 #[test]
-fn a_removal_that_saw_more_contributions_than_one_operation_lists_is_split() {
+fn a_removal_of_too_many_contributions_is_split_into_several_operations() {
     let ops_of_a_delete = |fields: usize, name: usize| {
         let mut world = World::new(2);
         let now = world.now;
@@ -203,7 +202,7 @@ fn a_peer_that_reads_nothing_is_overwhelmed_past_the_cap() {
 }
 
 #[test]
-fn a_home_parks_commands_up_to_the_cap_and_says_when_it_has_too_many() {
+fn a_home_queues_commands_up_to_the_limit_and_then_replies_overloaded() {
     let mut world = World::new(2);
     let (caller, now) = (world.origin(1), world.now);
     let home = &mut world.nodes[0];
@@ -212,7 +211,7 @@ fn a_home_parks_commands_up_to_the_cap_and_says_when_it_has_too_many() {
         let command = HomedCommand::Pop { end: End::Left, key: key.as_bytes().into(), wait: None };
         wire::encode(&Frame::Ask { number, command, after: 0, confirm: false })
     };
-    // One frame after the other, without the time in between in which the home could agree with its peer.
+    // The frames arrive back to back, so the home has no time to obtain a lease from its peer.
     for number in 1..=MAX_PARKED_COMMANDS as u64 + 1 {
         home.handle_frame(caller, &ask(number).into(), now).unwrap();
     }
@@ -227,7 +226,7 @@ fn a_home_parks_commands_up_to_the_cap_and_says_when_it_has_too_many() {
 }
 
 #[test]
-fn numbers_are_believed_up_to_their_caps() {
+fn sequence_numbers_and_positions_are_accepted_up_to_their_limits() {
     for (seq, believed) in [(MAX_SEQUENCE, true), (MAX_SEQUENCE + 1, false)] {
         let frame = wire::encode(&Frame::Applied { seq });
         assert_eq!(wire::decode(&mut &frame[..]).is_ok(), believed);

@@ -1,4 +1,4 @@
-//! What commands answer, on one node: as Redis does.
+//! Command replies on a single node, which match those of Redis.
 
 use headcount_cluster::WallMs;
 
@@ -17,7 +17,7 @@ fn node() -> State {
 }
 
 #[test]
-fn a_set_counts_what_is_new_and_what_was_there() {
+fn sadd_and_srem_count_only_the_members_that_changed() {
     let mut node = node();
     assert_eq!(node.replica.sadd(SHARED, b"s", &[b"a", b"b", b"a"], NOW), Ok(2));
     assert_eq!(node.replica.sadd(SHARED, b"s", &[b"a", b"c"], NOW), Ok(1));
@@ -29,7 +29,7 @@ fn a_set_counts_what_is_new_and_what_was_there() {
 }
 
 #[test]
-fn an_intersection_has_what_all_have_and_a_missing_set_empties_it() {
+fn sinter_returns_common_members_and_is_empty_if_a_set_is_missing() {
     let mut node = node();
     node.replica.sadd(SHARED, b"a", &[b"1", b"2", b"3"], NOW).unwrap();
     node.replica.sadd(SHARED, b"b", &[b"2", b"3", b"4"], NOW).unwrap();
@@ -42,7 +42,7 @@ fn an_intersection_has_what_all_have_and_a_missing_set_empties_it() {
 }
 
 #[test]
-fn a_hash_counts_new_fields_and_the_last_of_two_values_stays() {
+fn hset_counts_new_fields_and_keeps_the_last_of_duplicate_values() {
     let mut node = node();
     assert_eq!(node.replica.hset(SHARED, b"h", &[b"f", b"1", b"g", b"2", b"f", b"3"], NOW), Ok(2));
     assert_eq!(node.hget(b"h", b"f", NOW).unwrap().as_deref(), Some(&b"3"[..]));
@@ -51,7 +51,7 @@ fn a_hash_counts_new_fields_and_the_last_of_two_values_stays() {
     assert_eq!(node.hexists(b"h", b"x", NOW), Ok(false));
     assert_eq!(node.replica.hdel(b"h", &[b"f", b"f", b"x"], NOW), Ok(1));
     assert_eq!(node.replica.hdel(b"h", &[b"g"], NOW), Ok(1));
-    assert_eq!(node.exists(&[b"h"], NOW), Ok(0), "the last field takes the key with it");
+    assert_eq!(node.exists(&[b"h"], NOW), Ok(0), "removing the last field deletes the key");
     node.check_invariants();
 }
 
@@ -64,7 +64,7 @@ fn pop(node: &mut State, end: End) -> Option<bytes::Bytes> {
 }
 
 #[test]
-fn a_list_grows_and_shrinks_at_both_ends_and_goes_with_its_last_element() {
+fn a_list_pushes_and_pops_at_both_ends_and_is_deleted_when_empty() {
     let mut node = node();
     assert_eq!(node.replica.push(SHARED, End::Right, b"l", &[b"c", b"d"], NOW), Ok(2));
     assert_eq!(node.replica.push(SHARED, End::Left, b"l", &[b"b", b"a"], NOW), Ok(4));
@@ -88,7 +88,7 @@ fn a_list_grows_and_shrinks_at_both_ends_and_goes_with_its_last_element() {
 }
 
 #[test]
-fn a_range_counts_from_either_end_and_is_cut_to_what_is_there() {
+fn lrange_counts_from_either_end_and_clamps_its_indexes() {
     let mut node = node();
     node.replica.push(SHARED, End::Right, b"l", &[b"a", b"b", b"c"], NOW).unwrap();
     for (start, stop, expected) in [
@@ -110,7 +110,7 @@ fn a_range_counts_from_either_end_and_is_cut_to_what_is_there() {
 }
 
 #[test]
-fn counters_count_from_text_and_refuse_what_is_no_integer_or_too_large() {
+fn increments_parse_strings_and_reject_non_integers_and_overflow() {
     let mut node = node();
     assert_eq!(node.replica.incrby(SHARED, b"n", 1, NOW), Ok(1));
     assert_eq!(node.replica.incrby(SHARED, b"n", -3, NOW), Ok(-2));
@@ -154,7 +154,7 @@ fn keys_expire_at_their_deadline_and_not_before() {
 }
 
 #[test]
-fn expiry_is_set_kept_and_taken_away_as_in_redis() {
+fn expiry_is_set_kept_and_cleared_as_in_redis() {
     let mut node = node();
     assert_eq!(node.replica.expire(b"missing", 10, NOW), Ok(false));
     node.replica.sadd(SHARED, b"s", &[b"a"], NOW).unwrap();
@@ -180,7 +180,7 @@ fn expiry_is_set_kept_and_taken_away_as_in_redis() {
 }
 
 #[test]
-fn a_key_written_after_its_deadline_begins_anew() {
+fn a_key_written_after_its_deadline_starts_empty() {
     let mut node = node();
     node.replica.sadd(SHARED, b"s", &[b"old"], NOW).unwrap();
     node.replica.expire(b"s", 1, NOW).unwrap();
@@ -191,7 +191,7 @@ fn a_key_written_after_its_deadline_begins_anew() {
 }
 
 #[test]
-fn the_last_member_takes_the_expiry_with_it() {
+fn removing_the_last_member_clears_the_expiry() {
     let mut node = node();
     node.replica.sadd(SHARED, b"s", &[b"a"], NOW).unwrap();
     node.replica.expire(b"s", 10, NOW).unwrap();
@@ -202,7 +202,7 @@ fn the_last_member_takes_the_expiry_with_it() {
 }
 
 #[test]
-fn hincrbyex_counts_and_sets_the_expiry_or_does_neither() {
+fn hincrbyex_increments_and_sets_the_expiry_or_does_neither() {
     let mut node = node();
     assert_eq!(node.replica.hincrbyex(SHARED, b"ch", b"lock", 1, 10, NOW), Ok(1));
     assert_eq!(node.replica.hincrbyex(SHARED, b"ch", b"lock", 1, 20, NOW), Ok(2));
@@ -212,7 +212,7 @@ fn hincrbyex_counts_and_sets_the_expiry_or_does_neither() {
 }
 
 #[test]
-fn a_set_that_did_not_change_gives_its_readers_one_list_up_to_the_cap() {
+fn smembers_of_an_unchanged_set_is_cached_up_to_the_limit() {
     let mut node = node();
     let names: Vec<String> = (0..=MAX_KEPT_LIST).map(|n| n.to_string()).collect();
     for name in &names[1..] {
@@ -227,7 +227,7 @@ fn a_set_that_did_not_change_gives_its_readers_one_list_up_to_the_cap() {
 }
 
 #[test]
-fn a_session_takes_its_rows_and_leaves_those_of_others() {
+fn ending_a_session_removes_only_its_own_entries() {
     let mut node = node();
     let (first, second) = (node.replica.open_session(), node.replica.open_session());
     node.replica.sadd(first, b"lobby", &[b"alice"], NOW).unwrap();
@@ -244,7 +244,7 @@ fn a_session_takes_its_rows_and_leaves_those_of_others() {
 }
 
 #[test]
-fn every_cap_holds_at_the_cap_and_refuses_one_past_it() {
+fn argument_limits_accept_the_bound_and_reject_one_more() {
     let limits = Limits {
         max_key_bytes: 4,
         max_value_bytes: 4,

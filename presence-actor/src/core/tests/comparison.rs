@@ -15,7 +15,7 @@ use crate::portions::Portions;
 use crate::store::erase::Erase;
 use crate::wire::LINK_PROTOCOL_WITH_DIGESTS;
 
-/// Gossip rounds in which each node makes a pass over a few rows.
+/// Gossip rounds in which each node completes a pass over a few entries.
 const PASS_ROUNDS: usize = PAUSE_ROUNDS as usize + 40;
 
 fn compared(world: &World) -> u64 {
@@ -31,7 +31,7 @@ fn reports(world: &mut World, node: usize) -> Vec<StateEvent> {
     events.filter(|event| matches!(event, StateEvent::ReplicasDiffer { .. } | StateEvent::ReplicasAgree)).collect()
 }
 
-/// Removes a node's own rows of a key without an operation.
+/// Removes a node's own entries of a key without logging an operation.
 fn corrupt(world: &mut World, node: usize, key: &str) {
     let replica = &mut world.nodes[node].replica;
     let erase = Erase { author: replica.me, seq: u64::MAX, dots: [].into_iter().collect(), counts: Vec::new() };
@@ -44,7 +44,7 @@ fn hasten(world: &mut World) {
 }
 
 #[test]
-fn a_row_of_any_type_that_a_peer_lacks_is_reported_once_and_repaired() {
+fn a_missing_entry_of_any_type_is_reported_once_and_repaired() {
     let writes: [fn(&mut World); 6] = [
         |world| world.set(0, "k", "v"),
         |world| _ = world.incrby(0, "k", 1),
@@ -135,7 +135,7 @@ fn a_difference_is_found_while_all_nodes_write() {
 }
 
 #[test]
-fn expired_hidden_and_dropped_rows_are_no_differences() {
+fn expired_hidden_and_dropped_entries_are_not_differences() {
     let mut world = World::new(3);
     world.sadd_as(Owner::NODE, 2, "lobby", "alice");
     world.nodes[2].replica.set(Owner::SHARED, b"session", b"v", Some(10), world.now).unwrap();
@@ -196,7 +196,7 @@ proptest! {
     #![proptest_config(cases())]
 
     #[test]
-    fn writes_in_flight_are_no_differences(steps in prop::collection::vec(step(3), 1..400)) {
+    fn writes_in_flight_are_not_differences(steps in prop::collection::vec(step(3), 1..400)) {
         let mut world = World::in_portions(3, &Limits::default(), Portions { frame_bytes: 40, ..Portions::default() });
         for (number, step) in steps.iter().enumerate() {
             perform(&mut world, step);

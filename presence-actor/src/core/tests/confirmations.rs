@@ -1,4 +1,4 @@
-//! When a writer hears that its operations are applied.
+//! When a writer receives confirmation that its operations were applied.
 
 use headcount_cluster::link::handshake::PROTOCOL_MAX;
 
@@ -15,7 +15,7 @@ fn written(version: u16) -> World {
     world
 }
 
-/// Sends only to peers that are owed something, as a shell does.
+/// Transmits only from nodes that have frames pending, as the network shell does.
 fn is_confirmed(world: &mut World) -> bool {
     for (from, to) in [(0, 1), (1, 0)] {
         if !world.nodes[from].owed().is_empty() {
@@ -27,7 +27,7 @@ fn is_confirmed(world: &mut World) -> bool {
 }
 
 #[test]
-fn a_confirmation_waits_for_a_frame_for_its_release_or_for_a_writer_that_waits() {
+fn a_confirmation_is_delayed_until_a_frame_a_release_or_a_waiting_writer() {
     let causes: [fn(&mut World); 4] = [
         |world| _ = world.nodes[1].publish(b"topic", b""),
         |world| world.nodes[1].release_confirmations(),
@@ -43,7 +43,7 @@ fn a_confirmation_waits_for_a_frame_for_its_release_or_for_a_writer_that_waits()
 }
 
 #[test]
-fn a_wait_that_comes_before_its_operation_counts_for_that_one_alone() {
+fn a_wait_sent_before_its_operation_applies_only_to_that_operation() {
     let mut world = written(PROTOCOL_MAX);
     world.nodes[0].await_confirmations();
     assert!(is_confirmed(&mut world));
@@ -52,7 +52,7 @@ fn a_wait_that_comes_before_its_operation_counts_for_that_one_alone() {
 }
 
 #[test]
-fn a_released_peer_is_confirmed_at_once_and_hears_of_no_wait() {
+fn an_older_peer_is_confirmed_at_once_and_is_not_sent_waits() {
     for version in [1, 2] {
         let mut world = written(version);
         world.transmit(0, usize::MAX);

@@ -1,8 +1,7 @@
-//! What users are told of concurrent commands: the table of `docs/guarantees.md`, line by line, with cases that hold
-//! each line to it.
+//! The conflict resolution table of `docs/guarantees.md`, with test cases for each line.
 //!
-//! [`super::pairs`] judges every pair by the principle; here the outcomes are written down. A line of the manual that
-//! is not in this table, or says another thing, fails the build.
+//! The tests of command pairs check a general principle; these check the documented outcomes. A test fails if the
+//! manual's table differs from the one here.
 
 use headcount_cluster::WallMs;
 
@@ -12,17 +11,17 @@ use super::pairs::Command::{
 use super::pairs::{Command, KEY, concurrently};
 use crate::core::State;
 
-/// What the key shows afterwards: when the first command has the later stamp, and when the second has.
+/// The key's contents afterwards: if the first command has the later timestamp, and if the second has.
 type Shown = (&'static str, &'static str);
 
 struct Conflict {
     pair: &'static str,
     result: &'static str,
-    /// What is there before, the two commands, and what is shown.
+    /// The setup commands, the two concurrent commands, and the expected outcomes.
     cases: &'static [(&'static [Command], Command, Command, Shown)],
 }
 
-/// The same whichever is later.
+/// The same outcome for both timestamp orders.
 const fn both(shown: &'static str) -> Shown {
     (shown, shown)
 }
@@ -152,7 +151,7 @@ const CONFLICTS: &[Conflict] = &[
     },
 ];
 
-/// What the key shows, in short.
+/// The key's contents in a compact notation.
 fn shown(node: &State, now: WallMs) -> String {
     let text = |bytes: bytes::Bytes| String::from_utf8_lossy(&bytes).into_owned();
     let mut shown = node.get(KEY, now).ok().flatten().map(text).unwrap_or_default();
@@ -186,7 +185,7 @@ fn each_line_of_the_table_holds() {
 }
 
 #[test]
-fn the_readme_tells_users_this_table() {
+fn the_manual_contains_this_table() {
     let page = include_str!("../../../../docs/guarantees.md");
     let (_, table) = page.split_once("| concurrent commands | outcome |\n|---|---|\n").expect("the page has the table");
     let told: Vec<&str> = table.lines().take_while(|line| line.starts_with('|')).collect();

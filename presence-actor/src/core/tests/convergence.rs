@@ -1,4 +1,4 @@
-//! Whatever is written wherever, whatever is lost and in whatever order it arrives: in the end all hold the same.
+//! Convergence: all replicas reach the same state, whatever the writes, losses and delivery order.
 
 use proptest::prelude::*;
 
@@ -10,15 +10,15 @@ use crate::limits::Limits;
 #[derive(Debug, Clone)]
 pub(super) enum Step {
     Write(usize, Write),
-    /// Put what is due on the wires.
+    /// Moves a node's pending frames onto its links.
     Transmit(usize, usize),
     Deliver(usize, usize, bool),
     Cut(usize, usize),
     Link(usize, usize),
     Gossip(usize),
-    /// And one slice of each node.
+    /// Advances the clock, then runs one slice of work on each node.
     Pass(u64),
-    /// One slice of each node.
+    /// Runs one slice of work on each node.
     Work,
 }
 
@@ -38,7 +38,7 @@ pub(super) enum Write {
     Persist(u8),
     EndSession(u32),
     Push(Owner, End, u8, u8),
-    /// Two at once.
+    /// Pushes two elements in one command.
     PushTwo(End, u8, u8),
     Pop(End, u8),
 }
@@ -93,7 +93,7 @@ fn apply(world: &mut World, node: usize, write: &Write) {
     let state = &mut world.nodes[node];
     let key = |k: &u8| [b'k', *k];
     let shared = Owner::SHARED;
-    // Errors (a wrong type, mostly) are fine: they must change nothing, which the invariants and digests see.
+    // Errors (mostly wrong types) are expected. The invariants and digests check that they change nothing.
     let _ = match write {
         Write::Set(k, v) => state.replica.set(shared, &key(k), v.to_string().as_bytes(), None, now).err(),
         Write::Setex(k, v, s) => state.replica.set(shared, &key(k), v.to_string().as_bytes(), Some(*s), now).err(),
@@ -141,7 +141,7 @@ fn run(nodes: usize, limits: &Limits, steps: &[Step]) -> World {
         perform(&mut world, step);
         world.check_invariants();
         for ((former, uncounted), (digest, changes)) in before.into_iter().zip(rows(&world)) {
-            assert!(digest == former || changes > uncounted, "a change of rows is counted: {step:?}");
+            assert!(digest == former || changes > uncounted, "every change is counted: {step:?}");
         }
     }
     for a in 0..nodes {
@@ -152,7 +152,7 @@ fn run(nodes: usize, limits: &Limits, steps: &[Step]) -> World {
     world
 }
 
-/// Each node's digest, and how often its rows may have changed.
+/// Each node's digest and change counter.
 fn rows(world: &World) -> Vec<(u64, u64)> {
     world.nodes.iter().map(|state| (state.digest(), state.changes())).collect()
 }
@@ -194,14 +194,14 @@ proptest! {
     #![proptest_config(cases())]
 
     #[test]
-    fn three_nodes_hold_the_same_rows_in_the_end(steps in prop::collection::vec(step(3), 1..120)) {
+    fn three_nodes_converge(steps in prop::collection::vec(step(3), 1..120)) {
         let world = run(3, &Limits::default(), &steps);
         world.assert_converged();
         assert_same_view(&world);
     }
 
     #[test]
-    fn five_nodes_hold_the_same_rows_in_the_end(steps in prop::collection::vec(step(5), 1..200)) {
+    fn five_nodes_converge(steps in prop::collection::vec(step(5), 1..200)) {
         let world = run(5, &Limits::default(), &steps);
         world.assert_converged();
         assert_same_view(&world);
@@ -209,7 +209,7 @@ proptest! {
 
     /// Without a log every repair is a snapshot.
     #[test]
-    fn nodes_that_repair_by_snapshots_alone_hold_the_same_rows_in_the_end(steps in prop::collection::vec(step(3), 1..120)) {
+    fn nodes_that_repair_only_by_snapshot_converge(steps in prop::collection::vec(step(3), 1..120)) {
         let limits = Limits { oplog_bytes: 0, ..Limits::default() };
         let world = run(3, &limits, &steps);
         world.assert_converged();

@@ -15,13 +15,13 @@ fn send(world: &mut World, from: usize, to: usize, payload: &str) -> Sent {
     world.nodes[from].publish_to(to, &message)
 }
 
-/// Since when a message that was queued is void with its peer.
+/// The peer's loss counter at the time when the message was queued.
 fn queued(sent: Sent) -> Losses {
     let Sent::Queued(losses) = sent else { panic!("{sent:?}") };
     losses
 }
 
-/// What arrived at a node, in words.
+/// Takes a node's arrivals and formats them.
 fn arrived(world: &mut World, node: usize) -> Vec<String> {
     let told = |arrival| match arrival {
         Arrival::Message { node, payload, .. } => format!("{node}: {}", payload.escape_ascii()),
@@ -39,7 +39,7 @@ fn receivers(world: &World, node: usize) -> Vec<&NodeId> {
 }
 
 #[test]
-fn a_direct_message_reaches_its_node_in_order_and_no_pattern() {
+fn direct_messages_arrive_in_order_and_match_no_pattern() {
     let mut world = World::new(3);
     let family = world.nodes[1].open_family();
     let all = world.nodes[1].subscribe(Kind::Pattern, b"*", family, crate::Owner::SHARED).unwrap();
@@ -52,7 +52,7 @@ fn a_direct_message_reaches_its_node_in_order_and_no_pattern() {
     world.flush();
     assert_eq!(arrived(&mut world, 1), ["n0: 0", "n0: 1", "n0: 2"]);
     assert_eq!(arrived(&mut world, 2), [""; 0]);
-    assert_eq!(world.nodes[1].stats().messages_delivered, 0, "the subscriber of all topics heard nothing: {all:?}");
+    assert_eq!(world.nodes[1].stats().messages_delivered, 0, "the subscriber of all topics received nothing: {all:?}");
     for node in &world.nodes {
         assert_eq!(node.channels(None), Ok(vec![]));
     }
@@ -62,7 +62,7 @@ fn a_direct_message_reaches_its_node_in_order_and_no_pattern() {
 }
 
 #[test]
-fn a_direct_message_waits_with_the_operation_before_it() {
+fn a_direct_message_waits_for_the_preceding_operation() {
     let mut world = World::new(3);
     world.cut(0, 2);
     world.sadd(0, "lobby", "alice");
@@ -79,18 +79,18 @@ fn a_direct_message_waits_with_the_operation_before_it() {
 }
 
 #[test]
-fn a_receiver_is_known_beyond_its_link_until_it_is_down_and_again_on_a_new_one() {
+fn a_receiver_stays_listed_after_a_link_loss_until_it_is_down() {
     let mut world = World::new(3);
     world.nodes[1].receive(TOPIC).unwrap();
     world.flush();
     world.cut(0, 1);
-    assert_eq!(receivers(&world, 0).len(), 1, "it is Up, and missed");
+    assert_eq!(receivers(&world, 0).len(), 1, "it is still Up, although unreachable");
     assert_eq!(send(&mut world, 0, 1, "m"), Sent::NotLinked);
     world.down(1);
     assert_eq!(receivers(&world, 0).len(), 0);
     world.nodes[1].end_receiving(TOPIC);
     world.introduce(0, 1);
-    assert_eq!(receivers(&world, 0).len(), 1, "what it said last counts until it says more");
+    assert_eq!(receivers(&world, 0).len(), 1, "its last announcement applies until the next");
     world.flush();
     assert_eq!(receivers(&world, 0).len(), 0);
 
@@ -99,7 +99,7 @@ fn a_receiver_is_known_beyond_its_link_until_it_is_down_and_again_on_a_new_one()
     let old = world.origin(1);
     world.restart(1);
     world.flush();
-    assert_eq!(receivers(&world, 0).len(), 0, "another process has not said that it receives");
+    assert_eq!(receivers(&world, 0).len(), 0, "the restarted process has not registered as a receiver");
     world.nodes[1].receive(TOPIC).unwrap();
     world.flush();
     let known: Vec<Origin> = world.nodes[0].receivers(TOPIC).map(|(_, origin)| origin).collect();
@@ -108,20 +108,20 @@ fn a_receiver_is_known_beyond_its_link_until_it_is_down_and_again_on_a_new_one()
 }
 
 #[test]
-fn a_loss_is_told_once_where_something_was_sent_and_voids_nothing_that_came_after_it() {
+fn a_lost_peer_is_reported_once_to_senders_and_voids_only_earlier_messages() {
     let mut world = World::new(3);
     let before = queued(send(&mut world, 0, 1, "before"));
     world.cut(0, 1);
     world.link(0, 1);
     let after = queued(send(&mut world, 0, 1, "after"));
-    let [Arrival::Lost { peer, losses }] = world.nodes[0].take_arrivals()[..] else { panic!("one loss is told") };
+    let [Arrival::Lost { peer, losses }] = world.nodes[0].take_arrivals()[..] else { panic!("expected one loss") };
     assert_eq!(peer, world.origin(1));
     assert!(before < losses && after >= losses);
     world.flush();
     assert_eq!(arrived(&mut world, 1), ["n0: after"]);
 
     world.down(1);
-    assert_eq!(arrived(&mut world, 0), ["lost n1"], "the link and then the membership: one loss");
+    assert_eq!(arrived(&mut world, 0), ["lost n1"], "link loss followed by Down is reported once");
     assert_eq!(arrived(&mut world, 2), [""; 0], "it had sent nothing");
     world.introduce(0, 1);
     world.flush();
@@ -132,7 +132,7 @@ fn a_loss_is_told_once_where_something_was_sent_and_voids_nothing_that_came_afte
 }
 
 #[test]
-fn what_waits_for_a_peer_is_bounded() {
+fn the_direct_message_queue_of_a_peer_is_bounded() {
     let mut world = World::with(2, &Limits { peer_queue_bytes: 100, ..Limits::default() });
     let large = "x".repeat(60);
     queued(send(&mut world, 0, 1, &large));

@@ -1,4 +1,4 @@
-//! Links on which everything takes longer than a gossip round.
+//! A network whose latency is longer than a gossip round.
 
 use std::collections::VecDeque;
 
@@ -8,10 +8,10 @@ use super::world::{ROUND_MS, World};
 
 pub(super) struct Far {
     pub(super) world: World,
-    /// How many rounds everything takes.
+    /// The one-way latency, in gossip rounds.
     away: usize,
     round: usize,
-    /// What arrives in which round, from whom and where.
+    /// Frames in flight: arrival round, sender, receiver and bytes.
     under_way: VecDeque<(usize, usize, usize, Bytes)>,
 }
 
@@ -20,7 +20,7 @@ impl Far {
         Self { world, away, round: 0, under_way: VecDeque::new() }
     }
 
-    /// Gossip rounds of all nodes. What passes on a link that is cut meanwhile is lost.
+    /// Runs gossip rounds on all nodes. A frame is lost if its link is cut when it is due.
     pub(super) fn rounds(&mut self, rounds: usize) {
         for _ in 0..rounds {
             self.round += 1;

@@ -1,4 +1,4 @@
-//! Dead incarnations are forgotten, and nothing that they wrote or removed comes back for it.
+//! Garbage collection of dead origins, which must neither resurrect nor lose data.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,14 +16,15 @@ use crate::store::authors::Standing;
 use crate::wire;
 use crate::wire::{Frame, Known};
 
-/// Rounds after which all that can be forgotten is: history is pruned, a batch begins, and its history is pruned.
+/// Gossip rounds after which every eligible origin is forgotten: the log is pruned, a batch begins, and its log is
+/// pruned.
 const ENOUGH_ROUNDS: usize = 90;
 
 fn origins(world: &World) -> Vec<usize> {
     world.nodes.iter().map(|node| node.stats().origins).collect()
 }
 
-/// What it has cost so far to bring nodes up to date.
+/// The total repair traffic so far: bytes and snapshots.
 fn repaired(world: &World) -> (u64, u64) {
     let stats = world.nodes.iter().map(State::stats);
     stats.fold((0, 0), |(bytes, snapshots), stats| (bytes + stats.repaired_bytes, snapshots + stats.snapshots_served))
@@ -34,13 +35,13 @@ fn assert_same_digest(world: &World) {
     assert!(digests.windows(2).all(|pair| pair[0] == pair[1]), "{digests:?}");
 }
 
-/// The most entries that one frame with a vector has had, told by node 0.
+/// The length of the longest version vector that node 0 sends to a peer.
 fn longest_vector(world: &World) -> usize {
     let told = |peer: &Origin| world.nodes[0].known_to(*peer).iter().count();
     world.nodes[0].linked_peers().iter().map(told).max().unwrap_or(0)
 }
 
-/// What one Redis would hold.
+/// The data that a single Redis would hold.
 #[derive(Default)]
 struct Model {
     strings: BTreeMap<String, String>,
@@ -49,7 +50,7 @@ struct Model {
 }
 
 impl Model {
-    /// One life of node 2: it overwrites what its predecessors wrote, counts, adds and removes.
+    /// One incarnation of node 2: it overwrites its predecessors' values, increments, adds and removes.
     fn live(&mut self, world: &mut World, life: usize) {
         let (slot, value) = (format!("slot{}", life % 5), life.to_string());
         world.set(2, &slot, &value);
@@ -81,7 +82,7 @@ impl Model {
 }
 
 #[test]
-fn ten_thousand_restarts_leave_a_bounded_vector_and_bring_nothing_back() {
+fn ten_thousand_restarts_keep_the_vector_bounded_and_resurrect_nothing() {
     let mut world = World::new(3);
     let mut model = Model::default();
     for life in 0..10_000 {
@@ -102,14 +103,14 @@ fn ten_thousand_restarts_leave_a_bounded_vector_and_bring_nothing_back() {
     }
     world.rounds(ENOUGH_ROUNDS);
     assert_eq!(origins(&world), [3, 3, 3]);
-    assert_eq!(longest_vector(&world), 3, "and nobody speaks of the others");
+    assert_eq!(longest_vector(&world), 3, "dead origins are no longer sent");
     let before = repaired(&world);
     world.rounds(50);
-    assert_eq!(repaired(&world), before, "nothing is repaired at rest");
+    assert_eq!(repaired(&world), before, "an idle cluster repairs nothing");
     assert_same_digest(&world);
 }
 
-/// A world of three whose node 2 wrote, and removed what others wrote, before it was restarted.
+/// Three nodes. Node 2 wrote entries and removed another node's entry before it was restarted.
 fn with_one_dead(limits: &Limits) -> (World, Origin) {
     let mut world = World::with(3, limits);
     world.sadd(0, "lobby", "removed by the dead");
@@ -131,10 +132,10 @@ fn forgot(world: &World, node: usize, dead: Origin) -> bool {
 }
 
 #[test]
-fn an_origin_is_forgotten_when_its_last_row_is_gone_and_not_before() {
+fn an_origin_is_forgotten_only_when_its_last_entry_is_removed() {
     let (mut world, dead) = with_one_dead(&Limits::default());
     world.rounds(ENOUGH_ROUNDS);
-    assert_eq!(origins(&world), [4; 3], "it has rows");
+    assert_eq!(origins(&world), [4; 3], "it still has entries");
     world.srem(0, "lobby", "added by the dead");
     world.rounds(ENOUGH_ROUNDS);
     assert_eq!(origins(&world), [4; 3], "it has a contribution");
@@ -143,11 +144,11 @@ fn an_origin_is_forgotten_when_its_last_row_is_gone_and_not_before() {
     assert_eq!(origins(&world), [3; 3]);
     assert!((0..3).all(|node| forgot(&world, node, dead)));
     assert_eq!(world.members_everywhere("lobby"), ["stays"]);
-    assert!(!world.nodes[0].origins.any_veiled(), "reading is as fast as without the dead");
+    assert!(!world.nodes[0].origins.any_veiled(), "the dead origin no longer slows down reads");
     world.check_invariants();
 }
 
-/// The trap: node 0's log would give the joiner the row, and nobody would tell it of the removal.
+/// Replaying node 0's log would give the joiner the entry, but no node could send it the removal.
 #[test]
 fn a_joiner_does_not_see_what_a_forgotten_origin_had_removed() {
     let (mut world, dead) = with_one_dead(&Limits::default());
@@ -163,12 +164,12 @@ fn a_joiner_does_not_see_what_a_forgotten_origin_had_removed() {
     assert!(world.nodes[joiner].ready().is_some());
     assert_eq!(world.members_everywhere("lobby"), ["stays"]);
     assert_same_digest(&world);
-    assert!(origins(&world)[joiner] == 4, "the joiner hears nothing of the dead");
+    assert!(origins(&world)[joiner] == 4, "the joiner never learns of the dead origin");
 }
 
-/// What a peer that needs a snapshot gets from the logs of one that may die could be all that it ever gets.
+/// The server may crash before the snapshot arrives. Operations sent ahead of it could then be all the joiner gets.
 #[test]
-fn a_joiner_gets_no_operations_before_it_knows_what_the_dead_removed() {
+fn a_joiner_gets_no_operations_before_the_removals_of_dead_origins() {
     let (mut world, _) = with_one_dead(&Limits::default());
     world.del(1, "count");
     world.srem(1, "lobby", "added by the dead");
@@ -186,19 +187,19 @@ fn a_joiner_gets_no_operations_before_it_knows_what_the_dead_removed() {
         world.transmit(0, usize::MAX);
         while world.deliver(joiner, 0, false) || world.deliver(0, joiner, false) {}
     }
-    assert_eq!(world.nodes[joiner].stats().remote_ops, 0, "the snapshot is under way, and nothing else came");
+    assert_eq!(world.nodes[joiner].stats().remote_ops, 0, "the snapshot is in flight, and no operation has arrived");
     while world.deliver(0, joiner, true) {}
     world.work();
     assert_eq!(world.smembers(joiner, "lobby"), ["stays"]);
 }
 
 #[test]
-fn a_joiner_that_loads_while_others_forget_gets_ready_and_brings_nothing_back() {
+fn a_joiner_that_loads_while_others_forget_becomes_ready_and_resurrects_nothing() {
     let (mut world, dead) = with_one_dead(&Limits::default());
     world.del(1, "count");
     world.srem(1, "lobby", "added by the dead");
     world.fill(0, "many", 3_000);
-    // Node 0 is about to forget, and nodes 1 and 2 have heard nothing of the joiner.
+    // Node 0 is about to forget the origin, and nodes 1 and 2 do not know the joiner yet.
     while !(0..3).any(|node| forgot(&world, node, dead)) {
         world.rounds(1);
     }
@@ -226,9 +227,9 @@ fn a_joiner_that_loads_while_others_forget_gets_ready_and_brings_nothing_back() 
     world.check_invariants();
 }
 
-/// Without history nothing but the vector says that a peer lacks what the dead wrote.
+/// Without a log, only the version vector shows that a peer lacks the dead origin's operations.
 #[test]
-fn an_origin_of_which_a_peer_lacks_something_is_not_forgotten() {
+fn an_origin_is_not_forgotten_while_a_peer_lacks_its_operations() {
     let mut world = World::with(3, &Limits { oplog_bytes: 0, ..Limits::default() });
     world.sadd(0, "lobby", "removed by the dead");
     world.settle();
@@ -256,7 +257,7 @@ fn an_origin_of_which_a_peer_lacks_something_is_not_forgotten() {
 /// A node that has forgotten a dead origin says so in its hello. Otherwise a peer that has not forgotten it would push
 /// nothing, until gossip showed the node that it lacks something.
 #[test]
-fn who_has_forgotten_what_a_peer_has_not_is_pushed_operations_at_once() {
+fn a_node_that_forgot_an_origin_before_its_peer_is_pushed_operations_at_once() {
     let (mut world, dead) = with_one_dead(&Limits::default());
     world.srem(0, "lobby", "added by the dead");
     world.del(1, "count");
@@ -276,7 +277,7 @@ fn who_has_forgotten_what_a_peer_has_not_is_pushed_operations_at_once() {
     world.sadd(0, "lobby", "pushed");
     world.flush();
     assert_eq!(world.smembers(late, "lobby"), ["pushed", "stays"]);
-    assert!(has_split(&world), "no gossip has told anybody anything");
+    assert!(has_split(&world), "no gossip round has run");
 }
 
 #[test]
@@ -289,9 +290,9 @@ fn a_node_that_is_down_keeps_the_others_from_forgetting_until_it_is_back() {
     world.restart_knowing(2, &[0, 1]);
     world.srem(0, "lobby", "added by the dead");
     world.rounds(3 * ENOUGH_ROUNDS);
-    assert!(!forgot(&world, 0, dead) && !forgot(&world, 1, dead), "node 3 still has its row");
+    assert!(!forgot(&world, 0, dead) && !forgot(&world, 1, dead), "node 3 still has its entry");
     assert_eq!(world.smembers(3, "lobby"), ["added by the dead"]);
-    (0..3).for_each(|other| world.introduce(3, other)); // they say that the dead is Gone, and not for its silence
+    (0..3).for_each(|other| world.introduce(3, other)); // they report the dead origin as Gone, but not as timed out
     world.settle();
     assert!(world.members_everywhere("lobby").is_empty());
     world.rounds(ENOUGH_ROUNDS);
@@ -299,8 +300,7 @@ fn a_node_that_is_down_keeps_the_others_from_forgetting_until_it_is_back() {
     assert_same_digest(&world);
 }
 
-/// Node 3 of four was given up for its silence, with a row of node 2, which is dead, and whose row was removed
-/// meanwhile.
+/// Node 3 of four has timed out. It still holds an entry of the dead node 2, which the others have since removed.
 fn given_up_with_a_row_of_the_dead() -> (World, Origin) {
     let mut world = World::new(4);
     world.sadd(2, "lobby", "added by the dead");
@@ -327,7 +327,7 @@ fn come_back(world: &mut World) {
 }
 
 #[test]
-fn nothing_is_forgotten_for_a_day_after_a_peer_was_given_up_for_its_silence() {
+fn nothing_is_forgotten_for_a_day_after_a_peer_timed_out() {
     let (mut world, dead) = given_up_with_a_row_of_the_dead();
     world.rounds(ENOUGH_ROUNDS);
     assert!((0..3).all(|node| !forgot(&world, node, dead)), "not even node 2, which does not know why");
@@ -336,14 +336,14 @@ fn nothing_is_forgotten_for_a_day_after_a_peer_was_given_up_for_its_silence() {
     assert_same_digest(&world);
     world.live(SPENT_HOLD);
     world.rounds(2 * ENOUGH_ROUNDS);
-    assert_eq!(origins(&world), [4; 4], "then it and node 3's former incarnation are");
+    assert_eq!(origins(&world), [4; 4], "after a day, the dead origin and node 3's former incarnation are forgotten");
     assert_same_digest(&world);
     world.check_invariants();
 }
 
-/// All nodes that gave a peer up may restart. Their successors must go on holding for it, and not forget it at once.
+/// All nodes that saw a peer time out may restart. Their successors must continue the hold instead of forgetting it.
 #[test]
-fn who_joins_holds_for_as_long_as_those_it_meets() {
+fn a_joiner_inherits_the_remaining_hold_of_its_peers() {
     let mut world = World::new(3);
     world.sadd(0, "lobby", "alice");
     world.settle();
@@ -362,9 +362,9 @@ fn who_joins_holds_for_as_long_as_those_it_meets() {
     assert!([1, 2].iter().all(|node| !world.nodes[*node].is_held()), "restarts do not make it longer");
 }
 
-/// Nobody that was given up is silent for whoever has not met it: the hold is there for what it may bring.
+/// The hold protects against data that a timed-out node may bring back, so it also applies to nodes that never met it.
 #[test]
-fn who_hears_that_a_node_it_never_met_was_given_up_holds_too() {
+fn a_reported_timeout_of_an_unknown_node_starts_a_hold() {
     let mut world = World::new(2);
     world.sadd(0, "lobby", "alice");
     world.settle();
@@ -379,7 +379,7 @@ fn who_hears_that_a_node_it_never_met_was_given_up_holds_too() {
     }
 }
 
-/// A node that gave node 0 up for its silence and has forgotten it, and keeps no history of what it holds.
+/// Node 1 has seen node 0 time out, has forgotten its origin, and has pruned its log.
 fn with_one_forgotten() -> World {
     let mut world = World::new(2);
     world.sadd(0, "lobby", "goes");
@@ -398,10 +398,10 @@ fn events(world: &mut World, node: usize) -> Vec<StateEvent> {
     std::iter::from_fn(|| world.nodes[node].poll_event()).collect()
 }
 
-/// A joiner may know of a forgotten origin from a snapshot alone. When that origin turns up alive, the joiner must tell
-/// it so, or their link stands for ever without a word on it.
+/// A joiner may know a forgotten origin only from a snapshot. If that origin reconnects, the joiner must declare it
+/// Gone, or their link stays open and idle forever.
 #[test]
-fn a_forgotten_origin_that_turns_up_is_told_that_it_is_gone_also_by_who_never_met_it() {
+fn a_returning_forgotten_origin_is_declared_gone_by_a_node_that_never_met_it() {
     let mut world = with_one_forgotten();
     let returns = world.origin(0);
     let joiner = world.add_knowing(member(2, 1), Limits::default(), &[1]);
@@ -413,7 +413,7 @@ fn a_forgotten_origin_that_turns_up_is_told_that_it_is_gone_also_by_who_never_me
 }
 
 #[test]
-fn who_learns_from_a_snapshot_that_a_peer_is_gone_lets_it_go() {
+fn a_peer_that_a_snapshot_lists_as_forgotten_is_declared_gone() {
     let mut world = with_one_forgotten();
     let returns = world.origin(0);
     let joiner = world.add_knowing(member(2, 1), Limits::default(), &[0, 1]);
@@ -423,7 +423,7 @@ fn who_learns_from_a_snapshot_that_a_peer_is_gone_lets_it_go() {
 }
 
 #[test]
-fn a_clock_that_is_set_ahead_by_more_than_a_day_does_not_make_a_day() {
+fn a_clock_jump_of_more_than_a_day_does_not_end_the_hold() {
     let (mut world, dead) = given_up_with_a_row_of_the_dead();
     world.now = world.now.plus_ms(2 * SPENT_HOLD.as_millis() as u64);
     world.rounds(2 * ENOUGH_ROUNDS);
@@ -434,7 +434,7 @@ fn a_clock_that_is_set_ahead_by_more_than_a_day_does_not_make_a_day() {
 }
 
 #[test]
-fn who_comes_back_after_more_than_a_day_with_rows_of_a_forgotten_origin_lets_them_go() {
+fn a_node_that_returns_after_the_hold_drops_entries_of_forgotten_origins() {
     let (mut world, dead) = given_up_with_a_row_of_the_dead();
     world.live(SPENT_HOLD);
     world.rounds(2 * ENOUGH_ROUNDS);
@@ -469,7 +469,7 @@ fn a_nodes_own_former_incarnations_are_forgotten_too() {
 }
 
 #[test]
-fn what_comes_late_of_a_forgotten_origin_changes_nothing() {
+fn late_frames_about_a_forgotten_origin_change_nothing() {
     let (mut world, dead) = with_one_dead(&Limits::default());
     let log = &world.nodes[0].origins.get(world.nodes[0].origins.find(dead).unwrap()).log;
     let run = log.run(1, 4, usize::MAX).unwrap();
@@ -480,7 +480,7 @@ fn what_comes_late_of_a_forgotten_origin_changes_nothing() {
     world.rounds(ENOUGH_ROUNDS);
     assert!(forgot(&world, 0, dead));
     let told = BTreeMap::from([(dead, 1)]);
-    assert!(world.nodes[0].lacks_dead(&told), "who had less of it needs a snapshot");
+    assert!(world.nodes[0].lacks_dead(&told), "a peer that lacks some of its operations needs a snapshot");
     let (digest, before) = (world.nodes[0].digest(), repaired(&world));
     let speaks = Known { vector: vec![(dead, 3)], ..Known::default() };
     let late_frames = [
@@ -502,7 +502,7 @@ fn what_comes_late_of_a_forgotten_origin_changes_nothing() {
 }
 
 #[test]
-fn origins_that_no_membership_has_named_are_forgotten_after_the_grace_time() {
+fn origins_unknown_to_the_membership_are_forgotten_after_the_grace_period() {
     let mut world = World::new(2);
     let (from, now) = (world.origin(1), world.now);
     for stranger in 1_000..1_010 {
@@ -516,7 +516,7 @@ fn origins_that_no_membership_has_named_are_forgotten_after_the_grace_time() {
     assert_eq!(origins(&world), [2, 2]);
 }
 
-/// A world of three that knows many origins, all dead, with nothing left of them.
+/// Three nodes that know many dead origins, none of which has any entries left.
 fn with_many_dead(many: usize) -> World {
     let mut world = World::new(3);
     let dead: Vec<Origin> = (1_000..1_000 + many as u64).map(Origin).collect();
@@ -542,9 +542,10 @@ fn with_many_dead(many: usize) -> World {
     world
 }
 
-/// Far more than are remembered for long: who has forgotten them answers until the last peer has.
+/// There are far more origins than the long-term list holds. A node that has forgotten them keeps reporting them until
+/// its last peer has forgotten them too.
 #[test]
-fn many_dead_origins_are_forgotten_by_one_after_the_other_and_cost_no_repair() {
+fn nodes_forget_many_dead_origins_at_different_times_without_repair_traffic() {
     let many = 2 * MAX_FORGOTTEN_ORIGINS;
     let mut world = with_many_dead(many);
     let before = repaired(&world);
@@ -558,8 +559,8 @@ fn many_dead_origins_are_forgotten_by_one_after_the_other_and_cost_no_repair() {
         }
         world.work();
     }
-    assert_eq!(origins(&world), [3, 3 + many, 3], "node 1 is heard and does not hear");
-    assert!(world.nodes[0].vector_for(world.origin(1)).len() >= many, "and would not be asked for what all know");
+    assert_eq!(origins(&world), [3, 3 + many, 3], "node 1 sends but does not receive");
+    assert!(world.nodes[0].vector_for(world.origin(1)).len() >= many, "node 1 is still sent the forgotten origins");
     world.rounds(ENOUGH_ROUNDS);
     assert_eq!(origins(&world), [3; 3]);
     assert_eq!(repaired(&world), before);
@@ -568,7 +569,7 @@ fn many_dead_origins_are_forgotten_by_one_after_the_other_and_cost_no_repair() {
 }
 
 #[test]
-fn a_key_that_is_gone_costs_nothing_once_all_peers_know() {
+fn a_deleted_key_leaves_no_state_once_all_peers_have_the_deletion() {
     let mut world = World::new(3);
     let now = world.now;
     world.fill(0, "set", 50);
@@ -589,7 +590,7 @@ fn a_key_that_is_gone_costs_nothing_once_all_peers_know() {
         assert_eq!((stats.keys, stats.rows, stats.oplog_bytes), (0, 0, 0));
         assert_eq!(keyspace.ledger.owned_by_origin().len(), 0);
         assert!(node.origins.indices().into_iter().all(|ix| keyspace.ledger.rows_of(ix) == 0));
-        assert_eq!(keyspace.spent.after(None).count(), 0, "spent contributions");
+        assert_eq!(keyspace.spent.after(None).count(), 0, "counter tombstones");
         assert!(keyspace.orphans.is_empty() && keyspace.deadlines.is_empty());
         assert!(node.early_erasures.is_empty() && node.arriving.blocked().next().is_none() && node.doomed.is_empty());
         assert!(node.origins.iter().all(|(_, state)| state.inbox.is_empty()));
@@ -599,9 +600,9 @@ fn a_key_that_is_gone_costs_nothing_once_all_peers_know() {
 #[derive(Debug, Clone)]
 enum Turn {
     Step(Step),
-    /// All links are up, and so many gossip rounds pass.
+    /// Restores all links and runs this many gossip rounds.
     Rounds(usize),
-    /// What is under way arrives, and a node is restarted.
+    /// Delivers all frames in flight, then restarts a node.
     Restart(usize),
 }
 
@@ -617,7 +618,7 @@ proptest! {
     #![proptest_config(ProptestConfig { max_shrink_iters: 5_000, ..ProptestConfig::default() })]
 
     #[test]
-    fn nodes_that_are_restarted_hold_the_same_rows_in_the_end(
+    fn nodes_converge_across_restarts(
         turns in prop::collection::vec(turn(), 1..150),
         keeps_history in any::<bool>(),
     ) {
@@ -661,7 +662,7 @@ proptest! {
     }
 }
 
-/// Node 2 leaves while there is no link between 0 and 1, and says goodbye to 0: 1 hears of that by the hello of 0.
+/// Node 2 leaves while the link between 0 and 1 is down, and notifies only 0. Node 1 learns of it from 0's hello.
 fn leaves_while_a_link_flaps(world: &mut World) {
     world.cut(0, 1);
     let (leaver, now) = (world.members[2].clone(), world.now);
@@ -671,10 +672,10 @@ fn leaves_while_a_link_flaps(world: &mut World) {
     world.flush();
 }
 
-/// Nodes hear of a goodbye by the hello of a node that waits for a silent peer. They must take over what is left of its
-/// wait, and not begin a whole day anew with each goodbye.
+/// A node may learn of a graceful leave from the hello of a node that holds for a timed-out peer. It must inherit the
+/// remaining hold, and not start a new day with each leave.
 #[test]
-fn a_goodbye_does_not_make_a_hold_longer() {
+fn a_graceful_leave_does_not_extend_a_hold() {
     let mut world = World::new(4);
     world.settle();
     world.isolate(3);
@@ -687,7 +688,7 @@ fn a_goodbye_does_not_make_a_hold_longer() {
     assert!(left(&world, 0) <= 60 && left(&world, 1) <= 60, "an hour is left");
     leaves_while_a_link_flaps(&mut world);
     let after_goodbye = (left(&world, 0), left(&world, 1));
-    // And another flap hands it back.
+    // After another link flap, node 1 reports the hold back to node 0.
     world.cut(0, 1);
     world.link(0, 1);
     world.flush();
@@ -695,10 +696,10 @@ fn a_goodbye_does_not_make_a_hold_longer() {
     assert!([after_goodbye, at_last].iter().all(|(a, b)| a.max(b) <= &60), "minutes: {after_goodbye:?} {at_last:?}");
 }
 
-/// A hello says for how long a silent peer may still come back. A node that passes this on must pass on what is left,
-/// not a whole day.
+/// A hello states how long a timed-out peer may still return. A node that relays this must send the remaining time, not
+/// a whole day.
 #[test]
-fn news_of_who_fell_silent_does_not_make_a_hold_longer_when_it_is_passed_on() {
+fn relaying_a_timeout_does_not_extend_its_hold() {
     let mut world = World::new(4);
     world.settle();
     world.isolate(3);
@@ -711,10 +712,10 @@ fn news_of_who_fell_silent_does_not_make_a_hold_longer_when_it_is_passed_on() {
     assert!(held.iter().all(|minutes| (1..=60).contains(minutes)), "minutes: {held:?}");
 }
 
-/// A node may hear of a goodbye by a hello that also names a silent peer. It must not count the node that left as
-/// silent too, or there is no majority for a day.
+/// A node may learn of a graceful leave from a hello that also names a timed-out peer. It must not treat the leaver as
+/// timed out too, or there is no majority for a day.
 #[test]
-fn who_said_goodbye_is_not_counted_by_who_hears_of_it_late() {
+fn a_leave_that_is_learned_late_does_not_count_as_a_timeout() {
     let limits = Limits { home_requires: crate::home_requires::HomeRequires::Majority, ..Limits::default() };
     let mut world = World::with(4, &limits);
     world.isolate(3);

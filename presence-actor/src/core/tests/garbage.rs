@@ -1,4 +1,4 @@
-//! Frames that no honest peer sends: nothing panics, the books stay in order, and the node goes on.
+//! Malformed frames: the node does not panic, keeps its invariants, and continues to work.
 
 use std::collections::BTreeSet;
 
@@ -18,14 +18,14 @@ use crate::pubsub::interest::Kind;
 use crate::wire;
 use crate::wire::{Frame, KeyDigests, Known, RowDigest, RowSlot};
 
-/// Frames as honest nodes send them: of joiners, of who serves them a snapshot, and of calls at homes.
+/// Valid frames of every kind: from joiners, snapshot servers and atomic commands.
 fn honest_frames() -> Vec<Bytes> {
     let mut frames = seen_frames();
     frames.extend(seldom_frames().iter().map(|frame| wire::encode(frame).into()));
     frames
 }
 
-/// Those that few events bring about, as they look then.
+/// Handwritten examples of the frames that are rarely sent.
 fn seldom_frames() -> Vec<Frame> {
     let (key, since) = (Blob::from(&b"l"[..]), WallMs(1_000_000));
     let command = HomedCommand::Count { key: key.clone(), field: None, by: 3, seconds: None };
@@ -104,15 +104,15 @@ fn kind(frame: &Frame) -> usize {
     }
 }
 
-/// A kind of frame that is not among the honest ones, such as a snapshot, would never be garbled.
+/// A frame kind without a valid example would never be mutated.
 #[test]
-fn frames_of_every_kind_are_there_to_be_garbled() {
+fn every_frame_kind_has_a_valid_example() {
     let frames = honest_frames();
     let kinds: BTreeSet<usize> = frames.iter().map(|frame| kind(&wire::decode(&mut &frame[..]).unwrap())).collect();
     assert_eq!(kinds, (0..=34).collect());
 }
 
-/// All that goes from node to node while two write, one joins, and nobody keeps history.
+/// All frames exchanged while two nodes without logs write and a third joins.
 fn seen_frames() -> Vec<Bytes> {
     let mut world = World::with(2, &Limits { oplog_bytes: 0, ..Limits::default() });
     let now = world.now;
@@ -154,7 +154,7 @@ fn seen_frames() -> Vec<Bytes> {
     frames
 }
 
-/// The chunks of a snapshot with rows of all kinds.
+/// The chunks of a snapshot with entries of all types.
 fn snapshot_frames() -> Vec<Bytes> {
     let is_snapshot = |frame: &Bytes| matches!(wire::decode(&mut &frame[..]), Ok(Frame::Snapshot { .. }));
     seen_frames().into_iter().filter(is_snapshot).collect()
@@ -169,14 +169,14 @@ fn victim() -> State {
     world.nodes.swap_remove(0)
 }
 
-/// Lets a node wait for the snapshot that a frame is a chunk of.
+/// Makes a node request the snapshot to which `frame` belongs.
 fn ask_for_snapshot(node: &mut State, from: Origin, frame: &[u8]) {
     let id = if let Ok(Frame::Snapshot { id, .. }) = wire::decode(&mut &frame[..]) { id } else { 1 };
     node.loading = Loading::after(id.saturating_sub(1));
     node.request_snapshot(from);
 }
 
-/// Numbers that break careless arithmetic.
+/// Encoded numbers that overflow unchecked arithmetic.
 fn evil_number() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         Just(vec![253, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff]),
@@ -189,7 +189,7 @@ fn evil_number() -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     #[test]
-    fn frames_with_bytes_changed_do_no_harm(
+    fn mutated_frames_break_no_invariant(
         edits in proptest::collection::vec((any::<prop::sample::Index>(), any::<prop::sample::Index>(), 0_usize..4, evil_number()), 1..12),
     ) {
         let frames = honest_frames();
@@ -213,7 +213,7 @@ proptest! {
     }
 
     #[test]
-    fn snapshots_with_bytes_changed_do_no_harm(
+    fn mutated_snapshots_break_no_invariant(
         edits in proptest::collection::vec((any::<prop::sample::Index>(), any::<prop::sample::Index>(), 0_usize..4, evil_number()), 1..10),
     ) {
         let frames = snapshot_frames();
@@ -226,7 +226,7 @@ proptest! {
             bytes.splice(at..end, inserted);
             ask_for_snapshot(&mut node, from, &bytes);
             let _ = node.handle_frame(from, &bytes.into(), now);
-            // What was understood of it is merged whether or not it was the last chunk.
+            // End the snapshot, so that the part that was decoded is merged.
             let last = Some(Known { vector: vec![(from, 3)], ..Known::default() });
             let id = node.loading.last_id();
             let _ = node.handle_frame(from, &wire::encode(&Frame::Snapshot { id, parts: 0, last }).into(), now);
@@ -240,12 +240,12 @@ proptest! {
     }
 
     #[test]
-    fn noise_does_no_harm(frames in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..64), 1..40)) {
+    fn random_bytes_do_no_harm(frames in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..64), 1..40)) {
         let mut node = victim();
         let (from, now) = (member(1, 1).origin(), WallMs(2_000_000));
         for mut frame in frames {
             if let Some(first) = frame.first_mut() {
-                *first = 1; // the codec's version, so that the rest is looked at
+                *first = 1; // the codec's version, so that the rest is decoded
             }
             let _ = node.handle_frame(from, &frame.into(), now);
             while node.work(now) {}
@@ -255,7 +255,7 @@ proptest! {
 }
 
 #[test]
-fn the_stamps_of_a_peer_whose_clock_is_minutes_ahead_are_kept_and_not_followed() {
+fn timestamps_from_a_clock_minutes_ahead_are_stored_but_not_adopted() {
     let mut world = World::new(2);
     let ahead = world.now.plus_ms(300_000);
     world.nodes[1].replica.set(Owner::SHARED, b"k", b"from the future", None, ahead).unwrap();
@@ -273,7 +273,7 @@ fn the_stamps_of_a_peer_whose_clock_is_minutes_ahead_are_kept_and_not_followed()
     assert_eq!(
         world.everywhere("k").as_deref(),
         Some("seen and replaced"),
-        "what was seen is replaced, whatever its stamp"
+        "an observed value is overwritten, whatever its timestamp"
     );
     for write in 0..10 {
         world.nodes[1].replica.incrby(Owner::SHARED, b"n", write, ahead).unwrap();
@@ -281,13 +281,12 @@ fn the_stamps_of_a_peer_whose_clock_is_minutes_ahead_are_kept_and_not_followed()
     }
     let told_again = std::iter::from_fn(|| world.nodes[0].poll_event())
         .any(|event| matches!(event, crate::core::StateEvent::ClockAhead { .. }));
-    assert!(!told_again, "once is enough");
+    assert!(!told_again, "the skew is reported only once");
 }
 
-/// Deadlines are judged by the wall clock. Judged by stamps, one fast clock would make every node expire every key
-/// early.
+/// Expiry uses the wall clock. If it used HLC timestamps, one fast clock would expire keys early on every node.
 #[test]
-fn a_fast_clock_elsewhere_does_not_let_keys_die_early() {
+fn a_fast_clock_on_a_peer_does_not_expire_keys_early() {
     for skew_ms in [40_000, 300_000] {
         let mut world = World::new(3);
         let now = world.now;

@@ -1,4 +1,4 @@
-//! What an operator sees of a key, on every node.
+//! Key inspection and hot-key metrics, as an operator sees them on each node.
 
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ fn items(inspected: &Inspected) -> Vec<String> {
 }
 
 #[test]
-fn each_item_has_the_nodes_with_which_it_leaves() {
+fn each_item_lists_its_owner_nodes() {
     let mut world = World::new(3);
     let now = world.now;
     let session = world.nodes[1].replica.open_session();
@@ -54,7 +54,7 @@ fn each_item_has_the_nodes_with_which_it_leaves() {
 }
 
 #[test]
-fn only_the_beginning_of_much_is_given() {
+fn long_values_and_large_collections_are_truncated() {
     let mut world = World::new(1);
     let now = world.now;
     world.nodes[0].replica.set(Owner::SHARED, b"long", b"0123456789", Some(60), now).unwrap();
@@ -69,7 +69,7 @@ fn only_the_beginning_of_much_is_given() {
 }
 
 #[test]
-fn a_node_knows_the_names_that_it_writes_most() {
+fn a_node_reports_its_busiest_keys_and_topics() {
     let mut world = World::new(2);
     for round in 0..100_u32 {
         let now = world.now;

@@ -1,4 +1,4 @@
-//! What an operator is told without asking: once when it begins, once when it ends.
+//! Operator notices: a condition is reported once when it begins and once when it ends.
 
 use headcount_cluster::NodeId;
 
@@ -21,7 +21,7 @@ fn memory_told(world: &mut World) -> Vec<Memory> {
 }
 
 #[test]
-fn memory_is_spoken_of_when_it_gets_short_and_full_and_when_there_is_room_again() {
+fn memory_is_reported_when_it_becomes_low_full_and_available_again() {
     let limits = Limits { max_memory_bytes: 100_000, ..Limits::default() };
     let mut world = World::with(1, &limits);
     let fill = |world: &mut World, until: usize| {
@@ -51,7 +51,7 @@ fn memory_is_spoken_of_when_it_gets_short_and_full_and_when_there_is_room_again(
 }
 
 #[test]
-fn a_majority_is_spoken_of_when_it_is_lost_and_when_it_is_there_again() {
+fn a_majority_is_reported_when_it_is_lost_and_regained() {
     let limits = Limits { home_requires: HomeRequires::Majority, ..Limits::default() };
     let mut world = World::with(3, &limits);
     told(&mut world.nodes[0]);
@@ -82,9 +82,9 @@ fn calls_that_are_refused_for_lack_of_a_majority_are_counted() {
     assert_eq!(world.nodes[0].stats().calls_to_try_again, 2);
 }
 
-/// The last node to leave must not be told that its writes may be lost when a dead node had confirmed them all.
+/// The last node to leave must not warn that its writes may be lost if a dead node had confirmed them all.
 #[test]
-fn writes_that_a_node_confirmed_before_it_died_are_not_unheard() {
+fn writes_confirmed_by_a_node_that_died_count_as_replicated() {
     let mut world = World::new(2);
     world.sadd(0, "lobby", "alice");
     assert_eq!(world.nodes[0].unheard(), 1);
@@ -92,13 +92,13 @@ fn writes_that_a_node_confirmed_before_it_died_are_not_unheard() {
     world.down(1);
     assert_eq!(world.nodes[0].unheard(), 0);
     world.sadd(0, "lobby", "bob");
-    assert_eq!(world.nodes[0].unheard(), 1, "of the two nobody has the second");
+    assert_eq!(world.nodes[0].unheard(), 1, "only the second write is unreplicated");
     world.gone_at(0, 1);
     assert_eq!(world.nodes[0].unheard(), 1);
 }
 
 #[test]
-fn a_joiner_says_for_whom_it_waits() {
+fn a_joiner_reports_which_nodes_it_waits_for() {
     let mut world = World::new(2);
     let joiner = world.add_knowing(member(2, 1), Limits::default(), &[0]);
     for _ in 0..10 {
@@ -112,7 +112,7 @@ fn a_joiner_says_for_whom_it_waits() {
 
 /// A node whose only peer is Up by gossip and cannot be linked does not get ready. Its own log must say why.
 #[test]
-fn a_joiner_says_who_has_no_link_to_it() {
+fn a_joiner_reports_peers_that_it_has_no_link_to() {
     let mut world = World::new(1);
     let mut state = State::clustered(&member(1, 1), Limits::default(), world.now, 1);
     let seed = world.members[0].clone();

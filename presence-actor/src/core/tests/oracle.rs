@@ -1,9 +1,8 @@
-//! Our rows beside the textbook's: `crdts::Orswot`, `Map` of `MVReg`, and `PNCounter`, under the same deliveries.
+//! Differential tests against `crdts::Orswot`, a `Map` of `MVReg`, and `PNCounter`, under the same deliveries.
 //!
-//! Each node has both. An operation goes to a node's oracle at the moment at which our core applies it there, and
-//! after each step both must show the same. Where ours means something else on purpose the model says so: a field shows
-//! one of the concurrent values that the `MVReg` keeps, and counters are compared without removals, which a `PNCounter`
-//! does not have.
+//! Each node has a core and an oracle. An operation is applied to the oracle when the core applies it, and both must
+//! agree after each step. There are two deliberate differences: a field returns one of the concurrent values that the
+//! `MVReg` keeps, and counters are compared without removals, which a `PNCounter` does not support.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -130,8 +129,8 @@ impl Pair {
                 let there = self.oracles[*node].hash.get(field);
                 assert_eq!(removed == 1, there.val.is_some());
                 if there.val.is_some() {
-                    // All of the field that the node has seen goes, what it has overwritten too: a `Map` keeps that
-                    // otherwise.
+                    // Remove everything that the node has seen of the field, including overwritten values, which a
+                    // `Map` would otherwise keep.
                     let hash = &self.oracles[*node].hash;
                     let op = hash.rm(*field, hash.read_ctx().derive_rm_ctx());
                     self.write(*node, Op::Hash(op));
@@ -155,7 +154,7 @@ impl Pair {
         self.compare();
     }
 
-    /// Gives each oracle what its node has applied since.
+    /// Applies to each oracle the operations that its node has applied since the last call.
     fn follow(&mut self) {
         for node in 0..NODES {
             for author in 0..NODES {
@@ -190,7 +189,7 @@ impl Pair {
 
 proptest! {
     #[test]
-    fn sets_hashes_and_counters_show_what_the_textbook_shows(steps in prop::collection::vec(step(), 1..150)) {
+    fn sets_hashes_and_counters_match_the_reference_crdts(steps in prop::collection::vec(step(), 1..150)) {
         let mut pair = Pair::new();
         for step in &steps {
             pair.run(step);

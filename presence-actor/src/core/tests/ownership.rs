@@ -1,4 +1,4 @@
-//! Whose row it is when two write it: who wrote last, having seen the other, owns it alone.
+//! Ownership of overwritten entries: a write that has observed the previous one replaces its owner.
 
 use headcount_cluster::GoneReason;
 
@@ -13,7 +13,7 @@ fn set(world: &mut World, node: usize, owner: Owner, value: &str) {
     world.nodes[node].replica.hset(owner, b"h", &[b"f", value.as_bytes()], now).unwrap();
 }
 
-/// The string and the field as a node shows them.
+/// Reads the string and the hash field on a node.
 fn shown(world: &World, node: usize) -> (Option<String>, Option<String>) {
     let field = world.nodes[node].hget(b"h", b"f", world.now).unwrap();
     (world.get(node, "k"), field.map(|value| String::from_utf8(value.to_vec()).unwrap()))
@@ -40,7 +40,7 @@ fn a_shared_value_over_an_owned_one_stays_when_the_former_owner_dies() {
 }
 
 #[test]
-fn a_value_of_another_owner_leaves_with_that_owner_and_not_with_the_former() {
+fn an_overwritten_value_is_removed_with_its_new_owner_only() {
     let mut world = World::new(3);
     set(&mut world, 0, Owner::NODE, "first");
     world.flush();
@@ -54,7 +54,7 @@ fn a_value_of_another_owner_leaves_with_that_owner_and_not_with_the_former() {
     assert_eq!(shown(&world, 2), (None, None));
 }
 
-/// On one Redis the earlier value is overwritten; that its successor had an owner does not bring it back.
+/// As in Redis, the earlier value is overwritten. Removing the ephemeral value does not restore it.
 #[test]
 fn an_owned_value_over_a_shared_one_leaves_nothing_when_its_owner_dies() {
     let mut world = World::new(2);
@@ -71,19 +71,19 @@ fn an_owned_value_over_a_shared_one_leaves_nothing_when_its_owner_dies() {
 }
 
 #[test]
-fn a_shared_value_that_an_owned_one_had_not_seen_shows_again_when_the_owner_dies() {
+fn a_concurrent_shared_value_reappears_when_the_owner_of_the_winner_dies() {
     let mut world = World::new(2);
     set(&mut world, 1, SHARED, "shared");
     world.pass(1);
-    set(&mut world, 0, Owner::NODE, "owned"); // and had not seen the other
+    set(&mut world, 0, Owner::NODE, "owned"); // concurrent with the other write
     world.flush();
-    assert_eq!(shown(&world, 1), both("owned"), "the later");
+    assert_eq!(shown(&world, 1), both("owned"), "the later write wins");
     world.down(0);
     assert_eq!(shown(&world, 1), both("shared"));
 }
 
 #[test]
-fn a_session_that_ends_leaves_what_others_have_overwritten() {
+fn ending_a_session_keeps_values_that_others_have_overwritten() {
     let mut world = World::new(2);
     let session = world.nodes[0].replica.open_session();
     set(&mut world, 0, session, "mine");
@@ -99,9 +99,9 @@ fn a_session_that_ends_leaves_what_others_have_overwritten() {
     world.check_invariants();
 }
 
-/// Each of them has a row of its own, and their sum is kept for readers.
+/// Each owner has its own entry, and their sum is cached for readers.
 #[test]
-fn a_counter_shows_what_those_who_are_here_have_counted() {
+fn a_counter_sums_the_contributions_of_live_owners() {
     let mut world = World::new(2);
     let now = world.now;
     let sessions = [(); 3].map(|()| world.nodes[0].replica.open_session());
@@ -125,7 +125,7 @@ fn a_counter_shows_what_those_who_are_here_have_counted() {
 }
 
 #[test]
-fn whoever_goes_down_is_counted_though_it_is_soon_up_again() {
+fn every_down_event_counts_as_a_suspicion() {
     let mut world = World::new(2);
     let (member, now) = (world.members[1].clone(), world.now);
     let node = &mut world.nodes[0];
@@ -135,5 +135,5 @@ fn whoever_goes_down_is_counted_though_it_is_soon_up_again() {
         assert_eq!(node.suspicions(), times);
     }
     node.handle_member_gone(&member, GoneReason::Left, now);
-    assert_eq!(node.suspicions(), 2, "who leaves was never Down");
+    assert_eq!(node.suspicions(), 2, "a node that leaves is not suspected");
 }

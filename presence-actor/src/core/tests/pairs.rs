@@ -1,8 +1,7 @@
-//! What two concurrent commands on one key mean: for every pair, from every state, in every order of stamps and
-//! arrival.
+//! Every pair of concurrent commands on one key, from every initial state, in every timestamp and arrival order.
 //!
-//! The principle: the outcome is that of some serial order of the two on one node, and a write of data never loses to a
-//! removal that had not seen it. The judge is a single node, whose replies [`super::commands`] checks.
+//! The outcome must equal that of some serial order on one node, and a write must never lose to a removal that had not
+//! observed it. The reference is a single node, whose replies [`super::commands`] checks.
 
 use headcount_cluster::WallMs;
 
@@ -65,7 +64,7 @@ const COMMANDS: &[Command] = &[
     Lpop,
 ];
 
-/// How the key comes to be what it is before the two commands. Odd ones are written by the other node.
+/// Commands that create the initial state. Those at odd indexes run on the second node.
 const STATES: &[&[Command]] = &[
     &[],
     &[Set("5")],
@@ -87,7 +86,7 @@ const STATES: &[&[Command]] = &[
 ];
 
 impl Command {
-    /// Runs it. Returns whether it was no error.
+    /// Runs the command. Returns whether it succeeded.
     fn run(self, node: &mut State, now: WallMs) -> bool {
         let error = match self {
             Set(value) => node.replica.set(SHARED, KEY, value.as_bytes(), None, now).err(),
@@ -109,7 +108,7 @@ impl Command {
         error.is_none()
     }
 
-    /// Whether a node in this state takes it.
+    /// Whether the command succeeds on a node in this state.
     fn is_taken(self, state: &[Command], now: WallMs) -> bool {
         let mut node = State::local(Limits::default(), 0);
         state.iter().all(|command| command.run(&mut node, now)) && self.run(&mut node, now)
@@ -123,7 +122,7 @@ impl Command {
         matches!(self, Del | Srem(_) | Hdel(_) | Expire(..=0) | Rpop | Lpop)
     }
 
-    /// Two of these never run at once on one key: the key's home does one after the other ([`super::homed`]).
+    /// Atomic commands on one key are never concurrent: the key's home executes them one at a time.
     fn is_homed(self) -> bool {
         matches!(self, Rpop | Lpop)
     }
@@ -147,7 +146,7 @@ fn view(node: &State, now: WallMs) -> String {
     format!("value {value:?} members {members:?} fields {fields:?} list {list:?} ttl {ttl}")
 }
 
-/// What one node shows after the commands.
+/// The key's contents after the commands have run in order on one node.
 fn serial(state: &[Command], commands: [Command; 2], now: WallMs) -> String {
     let mut node = State::local(Limits::default(), 0);
     for command in state.iter().chain(&commands) {
@@ -156,14 +155,14 @@ fn serial(state: &[Command], commands: [Command; 2], now: WallMs) -> String {
     view(&node, now)
 }
 
-/// What all nodes show when the commands run on two that have not heard of each other's.
+/// The key's contents after the commands have run concurrently on two nodes.
 fn concurrent(state: &[Command], commands: [Command; 2], one_first: bool) -> String {
     let (node, now) = concurrently(state, commands, one_first);
     view(&node, now)
 }
 
-/// A node after the commands have run on two that had not heard of each other's, for one order of stamps and of arrival
-/// at a third; all show the same.
+/// Runs the commands concurrently on two nodes, with one order of timestamps and of arrival at a third. Asserts that
+/// all nodes agree, and returns one of them.
 pub(super) fn concurrently(state: &[Command], [on_0, on_1]: [Command; 2], one_first: bool) -> (State, WallMs) {
     let mut world = World::new(3);
     for (n, command) in state.iter().enumerate() {
@@ -193,7 +192,7 @@ pub(super) fn concurrently(state: &[Command], [on_0, on_1]: [Command; 2], one_fi
 }
 
 #[test]
-fn every_pair_of_concurrent_commands_has_a_serial_witness_and_no_write_loses_to_a_removal() {
+fn concurrent_pairs_match_a_serial_order_and_no_write_loses_to_a_removal() {
     let now = WallMs(1_000_000);
     let mut wrong = Vec::new();
     for state in STATES {

@@ -1,4 +1,4 @@
-//! Large messages, in parts, among small ones.
+//! Chunking of large messages, and their order relative to small ones.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ fn payloads(events: &[Event]) -> Vec<&Bytes> {
 }
 
 #[test]
-fn small_messages_pass_a_large_one_unless_they_are_of_its_topic() {
+fn small_messages_overtake_a_large_one_only_on_other_topics() {
     let mut world = World::new(2);
     let (maps, chat) = (world.hear(1, "maps"), world.hear(1, "chat"));
     world.flush();
@@ -40,7 +40,7 @@ fn small_messages_pass_a_large_one_unless_they_are_of_its_topic() {
 }
 
 #[test]
-fn a_large_message_gets_its_turn_beside_a_stream_that_never_ends() {
+fn a_large_message_is_not_starved_by_continuous_writes() {
     let mut world = World::new(2);
     let maps = world.hear(1, "maps");
     world.flush();
@@ -57,7 +57,7 @@ fn a_large_message_gets_its_turn_beside_a_stream_that_never_ends() {
 }
 
 #[test]
-fn what_is_written_and_said_after_a_large_message_does_not_wait_for_it() {
+fn later_writes_and_messages_do_not_wait_for_a_large_message() {
     let mut world = World::new(2);
     let (_maps, chat) = (world.hear(1, "maps"), world.hear(1, "chat"));
     world.flush();
@@ -73,7 +73,7 @@ fn what_is_written_and_said_after_a_large_message_does_not_wait_for_it() {
 }
 
 #[test]
-fn replies_need_no_order_and_wait_for_none() {
+fn a_small_reply_does_not_wait_for_a_large_one() {
     let mut world = World::new(2);
     let to = world.origin(1);
     for payload in [&vec![7; 1 << 20][..], b"small"] {
@@ -93,7 +93,7 @@ fn a_large_message_comes_after_what_was_written_before_it() {
     world.cut(0, 2);
     world.sadd(0, "lobby", "alice");
     world.flush();
-    world.srem(1, "lobby", "alice"); // waits at the third node for what the first one wrote
+    world.srem(1, "lobby", "alice"); // node 2 buffers this until it has node 0's write
     world.nodes[1].publish(b"maps", &[7; 1000]).unwrap();
     world.flush();
     assert_eq!(heard(&maps), []);
@@ -103,7 +103,7 @@ fn a_large_message_comes_after_what_was_written_before_it() {
 }
 
 #[test]
-fn a_link_that_breaks_takes_a_half_sent_message_along() {
+fn a_partly_sent_message_is_dropped_when_its_link_breaks() {
     let mut world = World::new(2);
     let maps = world.hear(1, "maps");
     world.flush();
@@ -121,7 +121,7 @@ fn a_link_that_breaks_takes_a_half_sent_message_along() {
 }
 
 #[test]
-fn a_peer_of_an_older_release_gets_what_fits_its_frames_and_hears_of_the_rest() {
+fn an_older_peer_gets_messages_that_fit_a_frame_and_a_gap_for_the_rest() {
     for version in 1..wire::LINK_PROTOCOL_WITH_PARTS {
         let mut world = World::new(2);
         world.cut(0, 1);
@@ -148,7 +148,7 @@ fn a_peer_of_an_older_release_gets_what_fits_its_frames_and_hears_of_the_rest() 
 }
 
 #[test]
-fn what_is_put_together_is_bounded() {
+fn the_reassembly_buffer_is_bounded() {
     let mut world = World::new(2);
     let (from, now) = (world.origin(0), world.now);
     let mut part = wire::encode(&Frame::Part { after: 0, is_last: false });

@@ -1,7 +1,7 @@
-//! Snapshots forced at any moment, in frames and slices of a few rows, with anything happening between two of them.
+//! Convergence with tiny frames and slices, forced snapshots, and arbitrary events between them.
 //!
-//! With the portions that nodes run with, a world of a few rows applies every frame and merges every snapshot at once,
-//! and nothing can come in between.
+//! With the default batch sizes, a small world applies each frame and merges each snapshot in one step, so nothing can
+//! interleave.
 
 use headcount_cluster::GoneReason;
 use proptest::prelude::*;
@@ -12,7 +12,7 @@ use crate::core::peer::Peer;
 use crate::limits::Limits;
 use crate::portions::Portions;
 
-/// So little that hardly two rows go together.
+/// Batch sizes of only a few entries.
 pub(super) const SMALL: Portions =
     Portions { frame_bytes: 40, part_bytes: 30, chunk_rows: 2, slice_rows: 3, swept_again_bytes: 200 };
 
@@ -21,9 +21,9 @@ enum Turn {
     Step(Step),
     /// A slice of one node's work.
     Slice(usize),
-    /// A slice of what is left of the last frame that a node took.
+    /// One slice of the remainder of the last frame that a node received.
     Rest(usize),
-    /// The first loads a snapshot of the second, as when a pull finds nothing in the log.
+    /// The first node loads a snapshot from the second, as when the log cannot serve a pull.
     Load(usize, usize),
     Down(usize),
     Up(usize),
@@ -35,7 +35,7 @@ enum Turn {
 #[derive(Debug, Clone, Copy)]
 enum Death {
     Restart,
-    /// The others give it up; it goes on under another.
+    /// The others declare it Gone, and it continues under a new origin.
     Reincarnation,
 }
 
@@ -76,7 +76,7 @@ fn introduce_all(world: &mut World) {
     }
 }
 
-/// Moves a snapshot from one node to another, and what is on its way with it, without any work.
+/// Transfers a snapshot and the accompanying frames from one node to another, without merging it.
 fn load(world: &mut World, to: usize, from: usize) {
     let origin = world.origin(from);
     if world.is_linked(to, from) && world.nodes[to].peers.get(&origin).is_some_and(Peer::is_greeted) {
@@ -93,7 +93,7 @@ fn load(world: &mut World, to: usize, from: usize) {
 fn die(world: &mut World, node: usize, death: Death) {
     match death {
         Death::Restart => {
-            // What it wrote is to be known by others, or it is lost with it.
+            // Replicate its writes first, or the restart would lose them.
             introduce_all(world);
             world.settle();
             world.restart(node);
@@ -127,8 +127,8 @@ fn take(world: &mut World, turn: &Turn) {
     }
 }
 
-/// Takes the turns, and checks that all nodes hold the same rows in the end. Vectors may differ: one may have forgotten
-/// an origin that another has not yet.
+/// Applies the inputs and checks that all nodes converge. Version vectors may differ, because nodes forget an origin at
+/// different times.
 fn check(nodes: usize, limits: &Limits, turns: &[Turn]) {
     let mut world = World::in_portions(nodes, limits, SMALL);
     for turn in turns {
@@ -152,29 +152,29 @@ proptest! {
     #![proptest_config(cases())]
 
     #[test]
-    fn nodes_that_keep_logs_hold_the_same_rows_in_the_end(turns in prop::collection::vec(turn(3), 1..150)) {
+    fn nodes_with_logs_converge(turns in prop::collection::vec(turn(3), 1..150)) {
         check(3, &Limits::default(), &turns);
     }
 
     #[test]
-    fn nodes_that_keep_no_logs_hold_the_same_rows_in_the_end(turns in prop::collection::vec(turn(3), 1..150)) {
+    fn nodes_without_logs_converge(turns in prop::collection::vec(turn(3), 1..150)) {
         check(3, &logs_of(0), &turns);
     }
 
     #[test]
-    fn four_nodes_that_keep_short_logs_hold_the_same_rows_in_the_end(turns in prop::collection::vec(turn(4), 1..200)) {
+    fn four_nodes_with_short_logs_converge(turns in prop::collection::vec(turn(4), 1..200)) {
         check(4, &logs_of(60), &turns);
     }
 
     #[test]
-    fn nodes_that_die_and_keep_logs_hold_the_same_rows_in_the_end(
+    fn nodes_with_logs_converge_across_restarts(
         turns in prop::collection::vec(turn_with_deaths(3), 1..150),
     ) {
         check(3, &Limits::default(), &turns);
     }
 
     #[test]
-    fn nodes_that_die_and_keep_no_logs_hold_the_same_rows_in_the_end(
+    fn nodes_without_logs_converge_across_restarts(
         turns in prop::collection::vec(turn_with_deaths(3), 1..150),
     ) {
         check(3, &logs_of(0), &turns);

@@ -1,4 +1,4 @@
-//! Links that break, or that never were: nobody waits for the peer, and subscribers hear that messages may be missing.
+//! Broken or missing links: subscribing does not wait for the peer, and subscribers are notified of a gap.
 
 use headcount_cluster::{ClusterEvent, Incarnation, Member, NodeId};
 
@@ -17,13 +17,13 @@ fn a_new_subscriber_does_not_wait_for_a_peer_whose_link_broke() {
     let mut world = World::new(3);
     world.cut(0, 2);
     world.hear(0, "t");
-    assert!(!does_every_peer_know(&world, 0), "not even the one with a link");
+    assert!(!does_every_peer_know(&world, 0), "the linked peer has not acknowledged yet");
     world.flush();
     assert!(does_every_peer_know(&world, 0));
 }
 
 #[test]
-fn a_new_subscriber_waits_for_a_peer_that_no_link_leads_to_only_at_first() {
+fn a_new_subscriber_waits_only_briefly_for_a_peer_that_was_never_linked() {
     let mut world = World::new(2);
     let node = NodeId::new("wrong-address").unwrap();
     let stranger = Member { node, incarnation: Incarnation(7), addr: "192.0.2.1:7946".parse().unwrap() };
@@ -39,7 +39,7 @@ fn a_new_subscriber_waits_for_a_peer_that_no_link_leads_to_only_at_first() {
 }
 
 #[test]
-fn subscribers_hear_of_a_gap_when_a_link_breaks_and_when_it_is_back() {
+fn subscribers_get_a_gap_when_a_link_breaks_and_when_it_is_restored() {
     let mut world = World::new(2);
     let mailbox = world.hear(1, "t");
     world.nodes[1].receive(DIRECT_PREFIX).unwrap();
@@ -71,7 +71,7 @@ fn subscribers_hear_of_a_gap_when_a_link_breaks_and_when_it_is_back() {
 }
 
 #[test]
-fn subscribers_elsewhere_learn_how_many_messages_found_no_room() {
+fn remote_subscribers_learn_how_many_messages_were_dropped() {
     let mut world = World::with(2, &Limits { peer_queue_bytes: 60, ..Limits::default() });
     let (chat, all) = (world.hear(1, "chat"), world.hear(1, "other"));
     world.settle();

@@ -1,4 +1,4 @@
-//! Bugs that must not come back, each in the smallest world that shows it.
+//! Regression tests, each in the smallest world that reproduces its bug.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,7 +20,7 @@ use crate::reply::Ttl;
 use crate::wire;
 use crate::wire::{Frame, Known, Part, WireContent, WireExpiry, WireTag};
 
-/// Nodes that keep no history: whoever comes needs a snapshot.
+/// Nodes without operation logs, so that every joiner needs a snapshot.
 fn forgetful(count: usize) -> World {
     forgetful_in(count, Portions::default())
 }
@@ -29,23 +29,23 @@ fn forgetful_in(count: usize, portions: Portions) -> World {
     World::in_portions(count, &Limits { oplog_bytes: 0, ..Limits::default() }, portions)
 }
 
-/// Moves frames between a joiner and node 0 until the vector of the snapshot is noted and no row is read yet.
+/// Exchanges frames between a joiner and node 0 until the snapshot's vector is recorded but no entry has been read.
 fn until_served(world: &mut World, joiner: usize) {
     let origin = world.origin(joiner);
     for _ in 0..100 {
         world.transmit(joiner, usize::MAX);
         while world.deliver(joiner, 0, false) {}
         if world.nodes[0].peers[&origin].link.serving.is_some() {
-            world.nodes[0].replica.limits = Limits::default(); // from here on it keeps what it writes
+            world.nodes[0].replica.limits = Limits::default(); // from here on it logs its writes
             return;
         }
         world.transmit(0, usize::MAX);
         while world.deliver(0, joiner, false) {}
     }
-    panic!("no snapshot is asked for");
+    panic!("no snapshot was requested");
 }
 
-/// A joiner removes a row that a snapshot brought beyond its vector.
+/// A joiner removes an entry that was in a snapshot but is not covered by the snapshot's vector.
 fn joiner_removes_uncovered_row() -> (World, usize) {
     let mut world = forgetful(2);
     world.fill(0, "lobby", 10);
@@ -53,7 +53,7 @@ fn joiner_removes_uncovered_row() -> (World, usize) {
     let joiner = world.add(member(2, 1), Limits::default());
     world.cut(1, joiner); // it loads from node 0
     until_served(&mut world, joiner);
-    world.sadd(0, "lobby", "late"); // beyond it
+    world.sadd(0, "lobby", "late"); // not covered by the vector
     world.transmit(0, usize::MAX); // the chunk has "late"
     while world.deliver(0, joiner, true) {}
     world.work();
@@ -63,7 +63,7 @@ fn joiner_removes_uncovered_row() -> (World, usize) {
 }
 
 #[test]
-fn a_row_that_a_snapshot_brought_before_its_operation_stays_removed() {
+fn an_entry_loaded_before_its_operation_stays_removed() {
     let (mut world, joiner) = joiner_removes_uncovered_row();
     world.link(1, joiner);
     world.settle();
@@ -71,9 +71,9 @@ fn a_row_that_a_snapshot_brought_before_its_operation_stays_removed() {
     world.assert_converged();
 }
 
-/// A snapshot with the removal and without the row would leave the row with every node that has it.
+/// A snapshot that covers the removal but not the entry would leave the entry on every node that has it.
 #[test]
-fn who_has_removed_an_uncovered_row_serves_nobody_who_has_it() {
+fn removing_an_uncovered_entry_delays_snapshots_for_peers_that_have_it() {
     let (mut world, joiner) = joiner_removes_uncovered_row();
     while world.deliver(0, 1, false) {}
     assert!(world.smembers(1, "lobby").contains(&"late".to_owned()));
@@ -92,7 +92,7 @@ fn who_has_removed_an_uncovered_row_serves_nobody_who_has_it() {
 }
 
 #[test]
-fn a_stream_that_waits_for_what_nobody_has_any_more_goes_on() {
+fn a_stream_blocked_on_a_lost_operation_resumes() {
     let (mut world, joiner) = joiner_removes_uncovered_row();
     world.isolate(0); // the server dies: nobody else has its last operation
     world.down(0);
@@ -107,7 +107,7 @@ fn a_stream_that_waits_for_what_nobody_has_any_more_goes_on() {
 
 /// A DEL between two slices of a merge.
 #[test]
-fn a_del_while_a_snapshot_is_merged_takes_all_of_the_key() {
+fn a_del_during_a_snapshot_merge_converges() {
     let mut world = forgetful(2);
     world.fill(0, "lobby", 2_000);
     world.settle();
@@ -129,9 +129,9 @@ fn a_del_while_a_snapshot_is_merged_takes_all_of_the_key() {
     world.assert_converged();
 }
 
-/// The operation of an expiry that a snapshot has brought already is applied again.
+/// An expiry operation is applied although a snapshot has already delivered its effect.
 #[test]
-fn an_expiry_that_a_snapshot_brought_before_its_operation_is_stored_once() {
+fn an_expiry_loaded_before_its_operation_is_stored_once() {
     let mut world = forgetful(2);
     world.fill(0, "lobby", 10);
     world.settle();
@@ -148,7 +148,7 @@ fn an_expiry_that_a_snapshot_brought_before_its_operation_is_stored_once() {
     world.assert_converged();
 }
 
-/// Down and Up again without a new link: gossip blinked, TCP did not.
+/// Gossip reports the peer Down and Up again while the TCP link stays connected.
 #[test]
 fn interest_survives_a_suspicion() {
     let mut world = World::new(2);
@@ -170,14 +170,14 @@ impl WallClock for Hand {
     }
 }
 
-/// Its deadline is another's to act on, who is away.
+/// The node that is responsible for removing the key is absent.
 #[test]
 fn an_expired_key_stays_hidden_while_its_removal_is_awaited() {
     let mut world = World::new(2);
     let now = world.now;
     world.nodes[0].replica.set(Owner::SHARED, b"k", b"v", Some(5), now).unwrap();
     world.flush();
-    let state = world.nodes.pop().unwrap(); // node 1 goes on alone
+    let state = world.nodes.pop().unwrap(); // node 1 continues alone
     let clock = Arc::new(Hand(AtomicU64::new(now.0)));
     let shared = Shared::attended(state, Arc::clone(&clock) as Arc<dyn WallClock>);
     let get = || shared.read(|state, now| state.get(b"k", now).unwrap());
@@ -188,9 +188,9 @@ fn an_expired_key_stays_hidden_while_its_removal_is_awaited() {
     assert!(get().is_none(), "and still hidden 50 ms later");
 }
 
-/// Trap 3 by a node that was Gone and returns.
+/// Counter resurrection, through a node that was Gone and returns.
 #[test]
-fn a_counter_erased_in_part_does_not_come_back_with_a_node_that_was_gone() {
+fn a_partly_deleted_counter_is_not_resurrected_by_a_node_that_was_gone() {
     let mut world = World::new(2);
     world.incrby(0, "n", 5);
     world.settle();
@@ -220,9 +220,9 @@ fn a_counter_erased_in_part_does_not_come_back_with_a_node_that_was_gone() {
     world.assert_converged();
 }
 
-/// Who started again, and may have gone on alone until it met the helper, deletes what it knows of a counter; somebody
-/// who knows more of it, and may have counted himself, is away. Returns the cluster once he is back, with a snapshot of
-/// who started again.
+/// A restarted node, which may have run alone before it met the helper, deletes a counter. An absent node has seen more
+/// increments, possibly its own. Returns the cluster after that node has returned and loaded a snapshot from the
+/// restarted one.
 fn erased_by_who_never_met_who_knows_more(counts: bool, goes_on_alone: bool) -> World {
     let mut world = World::with(3, &Limits { oplog_bytes: 0, ..Limits::default() });
     let (starter, helper, away) = (0, 1, 2);
@@ -255,10 +255,10 @@ fn erased_by_who_never_met_who_knows_more(counts: bool, goes_on_alone: bool) -> 
     world
 }
 
-/// All nodes that the eraser has met know what it erased. It must remember that still, because a node that it has never
-/// met may come back and have counted on.
+/// All peers that the deleting node has met have the deletion. It must still keep the tombstone, because a node that it
+/// has never met may return with further increments.
 #[test]
-fn what_was_erased_is_remembered_for_whom_the_eraser_has_never_met() {
+fn a_counter_tombstone_is_kept_for_nodes_that_the_deleter_never_met() {
     for (counts, goes_on_alone) in [(true, false), (true, true), (false, false)] {
         let world = erased_by_who_never_met_who_knows_more(counts, goes_on_alone);
         let story = format!("who is away counted: {counts}; who erased went on alone: {goes_on_alone}");
@@ -268,7 +268,7 @@ fn what_was_erased_is_remembered_for_whom_the_eraser_has_never_met() {
 }
 
 #[test]
-fn a_key_that_became_empty_by_two_removals_does_not_leave_its_deadline_to_the_next() {
+fn a_key_emptied_by_two_concurrent_removals_loses_its_deadline() {
     let mut world = World::new(2);
     world.sadd(0, "lobby", "alice");
     world.sadd(1, "lobby", "bob");
@@ -300,7 +300,7 @@ fn a_reincarnated_owner_keeps_its_deadlines() {
 }
 
 #[test]
-fn a_leaving_node_that_is_told_to_go_on_under_another_origin_does_not_bring_back_what_it_owned() {
+fn a_leaving_node_that_reincarnates_does_not_restore_its_owned_entries() {
     let mut world = World::new(2);
     world.sadd_as(Owner::NODE, 0, "lobby", "alice");
     world.flush();
@@ -311,12 +311,12 @@ fn a_leaving_node_that_is_told_to_go_on_under_another_origin_does_not_bring_back
     world.reincarnate(0);
     world.introduce(0, 1);
     world.settle();
-    assert!(world.smembers(1, "lobby").is_empty(), "its players were gone and are about to be");
-    assert_eq!(world.smembers(1, "chat"), ["hello"], "its last shared writes still come");
+    assert!(world.smembers(1, "lobby").is_empty(), "its players were removed, and it is leaving anyway");
+    assert_eq!(world.smembers(1, "chat"), ["hello"], "its last shared writes are still replicated");
 }
 
 #[test]
-fn the_log_of_a_new_origin_is_not_pruned_by_what_was_confirmed_of_the_old() {
+fn confirmations_of_an_old_origin_do_not_prune_the_log_of_the_new_one() {
     let mut world = World::new(2);
     world.fill(0, "lobby", 100);
     world.settle();
@@ -333,7 +333,7 @@ fn the_log_of_a_new_origin_is_not_pruned_by_what_was_confirmed_of_the_old() {
 }
 
 #[test]
-fn a_vector_at_the_end_of_numbers_is_no_panic() {
+fn a_vector_with_the_maximum_sequence_number_does_not_panic() {
     let hello = |origin: Origin| {
         let known = Known { vector: vec![(origin, u64::MAX)], ..Known::default() };
         Frame::Hello { known, ready: true, gone: vec![], up: vec![], absent: vec![] }
@@ -369,7 +369,7 @@ fn no_operation_outgrows_a_frame() {
 }
 
 #[test]
-fn overdue_keys_of_an_absent_node_are_looked_at_once_and_not_at_every_tick() {
+fn expired_keys_of_an_absent_node_are_not_rescanned_at_every_tick() {
     let mut world = World::new(2);
     let now = world.now;
     for n in 0..50_000 {
@@ -381,7 +381,7 @@ fn overdue_keys_of_an_absent_node_are_looked_at_once_and_not_at_every_tick() {
     let now = world.now;
     while world.nodes[1].work(now) {}
     assert_eq!(world.get(1, "k7"), None);
-    assert!(!world.nodes[1].keyspace.deadlines.is_due(now), "nothing to look at until the membership changes");
+    assert!(!world.nodes[1].keyspace.deadlines.is_due(now), "nothing is due until the membership changes");
     world.gone_at(1, 0);
     while world.nodes[1].work(now) {}
     assert_eq!(world.nodes[1].stats().rows, 0, "now it is this node's task");
@@ -407,7 +407,7 @@ fn a_joiner_whose_only_seed_dies_gets_ready() {
 }
 
 #[test]
-fn whom_somebody_has_found_is_alone_only_when_he_has_gone() {
+fn a_joiner_with_a_known_peer_starts_alone_only_once_that_peer_is_down() {
     let mut world = World::new(1);
     let mut state = State::clustered(&member(1, 1), Limits::default(), world.now, 1);
     let other = world.members[0].clone();
@@ -444,10 +444,10 @@ fn nodes_that_start_together_get_ready_without_a_seed_that_dies() {
     }
 }
 
-/// A deadline without data is removed. Where the removal of its data has not arrived yet, that must not leave the key
-/// without a deadline.
+/// A deadline without data is removed. On a node that has not received the removal of the data yet, that must not leave
+/// the key without a deadline.
 #[test]
-fn a_deadline_without_data_goes_nowhere_before_its_data() {
+fn an_orphaned_deadline_is_never_removed_before_its_data() {
     let mut world = World::new(3);
     let keys: Vec<String> = (0..32).map(|n| format!("k{n}")).collect();
     for key in &keys {
@@ -474,17 +474,17 @@ fn a_deadline_without_data_goes_nowhere_before_its_data() {
     assert!(keys.iter().all(|key| world.nodes[1].ttl(key.as_bytes(), now) == Ok(Ttl::Missing)));
 }
 
-/// All seeds of a living cluster are started again at once. They must not go on by themselves before the others find
-/// them, or they would grant a lock that is held.
+/// All seeds of a running cluster restart at once. They must not form a new cluster before the other nodes find them,
+/// or they would grant a lock that is held.
 #[test]
-fn seeds_that_start_together_let_those_that_live_find_them() {
+fn seeds_that_start_together_wait_for_running_nodes_to_find_them() {
     let mut world = World::new(1);
     world.set(0, "lock", "held");
     for index in 1..3 {
         world.add_knowing(member(index, 1), Limits::default(), &(1..index).collect::<Vec<_>>());
     }
     world.rounds(5);
-    assert!((1..3).all(|node| world.nodes[node].ready().is_none()), "somebody may live");
+    assert!((1..3).all(|node| world.nodes[node].ready().is_none()), "another node may be running");
     world.introduce(0, 2);
     world.introduce(0, 1);
     world.rounds(20);
@@ -494,9 +494,9 @@ fn seeds_that_start_together_let_those_that_live_find_them() {
     }
 }
 
-/// Each answer comes after the next question, so an answer to an earlier question must count too.
+/// Each reply arrives after the next request, so a reply to an earlier request must count too.
 #[test]
-fn a_joiner_that_is_answered_later_than_it_asks_again_is_served() {
+fn a_joiner_is_served_when_replies_take_longer_than_its_retry_interval() {
     let mut far = Far::new(forgetful(1), 3);
     far.world.set(0, "k", "v");
     let joiner = far.world.add(member(1, 1), Limits::default());
@@ -518,7 +518,7 @@ fn a_snapshot_that_nobody_serves_does_not_stop_repair() {
 }
 
 #[test]
-fn origins_that_are_gone_and_were_never_held_cost_little_and_are_not_passed_on() {
+fn unknown_gone_origins_are_neither_stored_nor_relayed() {
     let mut world = World::new(2);
     let (from, now) = (world.origin(1), world.now);
     let gone = (1_000..51_000).map(|origin| (Origin(origin), 0)).collect();
@@ -544,7 +544,7 @@ fn a_new_origin_is_not_flushed_because_the_old_was_confirmed() {
 }
 
 #[test]
-fn what_was_erased_is_remembered_while_a_snapshot_is_under_way() {
+fn a_counter_tombstone_is_kept_while_a_snapshot_is_in_flight() {
     let limits = Limits { oplog_bytes: 0, ..Limits::default() };
     let mut world = World::with(2, &limits);
     world.incrby(0, "n", 5);
@@ -559,7 +559,7 @@ fn what_was_erased_is_remembered_while_a_snapshot_is_under_way() {
         while world.deliver(0, 1, false) || world.deliver(1, 0, false) {}
         world.gossip(1);
     }
-    // The chunk with n = 6 is under way; node 1 deletes the 5 that it knows, and node 0 hears of it.
+    // The chunk with n = 6 is in flight. Node 1 deletes the 5 that it has seen, and node 0 receives the deletion.
     world.del(1, "n");
     for _ in 0..8 {
         world.transmit(1, usize::MAX);
@@ -596,7 +596,7 @@ fn a_snapshot_chunk_fits_a_frame() {
 }
 
 #[test]
-fn rows_of_many_sessions_are_dropped_in_slices() {
+fn entries_of_many_sessions_are_dropped_in_slices() {
     let mut world = World::new(2);
     for n in 0..50_000 {
         world.sadd_as(Owner::session(n), 0, "lobby", &n.to_string());
@@ -608,7 +608,7 @@ fn rows_of_many_sessions_are_dropped_in_slices() {
     let before = world.nodes[1].stats().rows;
     assert!(world.nodes[1].work(now), "there is more to do");
     let dropped = before - world.nodes[1].stats().rows;
-    assert!((1..=crate::limits::SLICE_ROWS).contains(&dropped), "{dropped} rows in a slice");
+    assert!((1..=crate::limits::SLICE_ROWS).contains(&dropped), "{dropped} entries in a slice");
     while world.nodes[1].work(now) {}
     assert_eq!(world.nodes[1].stats().rows, 0);
 }
@@ -629,10 +629,10 @@ fn until_merging(world: &mut World, node: usize, server: usize) {
             return;
         }
     }
-    panic!("no snapshot comes");
+    panic!("no snapshot arrived");
 }
 
-/// Writes rows of all kinds under keys of their own.
+/// Writes one key of each type.
 fn write_all_kinds(world: &mut World, node: usize) {
     let (now, state) = (world.now, &mut world.nodes[node]);
     state.replica.sadd(Owner::SHARED, b"set", &[b"x", b"y"], now).unwrap();
@@ -644,8 +644,8 @@ fn write_all_kinds(world: &mut World, node: usize) {
     state.replica.push(Owner::SHARED, End::Right, b"list", &[b"a", b"b"], now).unwrap();
 }
 
-/// Node 1 merges a snapshot of node 0, which knows that node 2 has written rows of all kinds and removed them. What
-/// node 2 wrote comes to node 1 after so many slices. Returns whether it still merged then.
+/// Node 1 merges a snapshot from node 0, which covers node 2's writes of all types and their removal. The writes reach
+/// node 1 after `slices` slices. Returns whether the merge was still in progress then.
 fn writes_come_late(slices: usize, portions: Portions) -> bool {
     let mut world = forgetful_in(3, portions);
     world.cut(0, 1);
@@ -659,7 +659,7 @@ fn writes_come_late(slices: usize, portions: Portions) -> bool {
     }
     world.transmit(2, usize::MAX);
     while world.deliver(2, 0, false) {}
-    world.gossip(0); // it keeps no history
+    world.gossip(0); // prunes its log
     world.link(0, 1);
     until_merging(&mut world, 1, 0);
     let now = world.now;
@@ -681,7 +681,7 @@ fn writes_come_late(slices: usize, portions: Portions) -> bool {
 /// An operation that the snapshot covers is applied where the sweep has already passed. When the vectors are joined,
 /// its removal counts as known.
 #[test]
-fn a_row_that_was_removed_does_not_come_back_behind_the_sweep() {
+fn a_removed_entry_is_not_resurrected_behind_the_sweep() {
     for swept_again_bytes in [SMALL.swept_again_bytes, Portions::default().swept_again_bytes] {
         let portions = Portions { swept_again_bytes, ..SMALL };
         let slices = (0..200).take_while(|slices| writes_come_late(*slices, portions)).count();
@@ -689,10 +689,10 @@ fn a_row_that_was_removed_does_not_come_back_behind_the_sweep() {
     }
 }
 
-/// The numbers of a new incarnation begin anew. An erasure of what a snapshot brought must not be repeated under its
-/// origin.
+/// Sequence numbers restart with each incarnation. A removal that is replayed after a merge must not be replayed under
+/// the new origin.
 #[test]
-fn a_repeated_erasure_leaves_what_a_new_incarnation_wrote() {
+fn a_replayed_removal_keeps_the_writes_of_a_new_incarnation() {
     let mut world = forgetful_in(3, SMALL);
     world.isolate(1);
     world.fill(1, "the old stream is long", 20);
@@ -702,7 +702,7 @@ fn a_repeated_erasure_leaves_what_a_new_incarnation_wrote() {
     until_merging(&mut world, 1, 0);
     let now = world.now;
     let found = std::iter::from_fn(|| {
-        assert!(world.nodes[1].work(now), "it still merges");
+        assert!(world.nodes[1].work(now), "the merge is still in progress");
         Some((0..20).map(|n| format!("k{n}")).find(|key| world.get(1, key).is_some()))
     });
     let key = found.flatten().next().unwrap();
@@ -722,9 +722,9 @@ fn a_repeated_erasure_leaves_what_a_new_incarnation_wrote() {
     assert_eq!(world.everywhere(&key).as_deref(), Some("written anew"));
 }
 
-/// The second element takes the place of the first, so the books must let go of the first.
+/// The second element replaces the first, so the first must be removed from the indexes.
 #[test]
-fn an_element_that_a_snapshot_names_twice_does_not_spoil_the_books() {
+fn a_duplicate_element_in_a_snapshot_does_not_corrupt_the_indexes() {
     for (first, second) in [(Owner::SHARED, Owner::SHARED), (Owner::SHARED, Owner::NODE), (Owner::NODE, Owner::SHARED)]
     {
         let mut world = forgetful(2);
@@ -748,7 +748,7 @@ fn an_element_that_a_snapshot_names_twice_does_not_spoil_the_books() {
     }
 }
 
-/// Each element of a list counts as a row, so that a long list does not go in one slice.
+/// Each list element counts as an entry, so that a long list is not dropped in one slice.
 #[test]
 fn an_owned_list_is_dropped_in_slices() {
     let mut world = World::in_portions(2, &Limits::default(), SMALL);
@@ -767,12 +767,12 @@ fn an_owned_list_is_dropped_in_slices() {
         world.nodes[1].check_invariants();
     }
     assert!(rows.windows(2).all(|pair| pair[0] - pair[1] <= SMALL.slice_rows), "{rows:?}");
-    assert_eq!(world.nodes[1].llen(b"l", now), Ok(15), "what is shared stays");
+    assert_eq!(world.nodes[1].llen(b"l", now), Ok(15), "shared elements remain");
 }
 
-/// Nothing that this node wrote covers such a row, so its removal would be written again and again.
+/// No operation of this node covers such an entry, so its removal would be written in an endless loop.
 #[test]
-fn a_row_of_this_nodes_own_that_it_never_wrote_is_not_taken() {
+fn a_snapshot_entry_falsely_attributed_to_this_node_is_ignored() {
     let mut world = forgetful(2);
     let (me, from, now) = (world.origin(1), world.origin(0), world.now);
     world.nodes[1].request_snapshot(from);
@@ -786,18 +786,19 @@ fn a_row_of_this_nodes_own_that_it_never_wrote_is_not_taken() {
     }
     world.nodes[1].handle_frame(from, &frame.into(), now).unwrap();
     let slices = (0..100).take_while(|_| world.nodes[1].work(now)).count();
-    assert!(slices < 100, "it comes to rest");
+    assert!(slices < 100, "the work terminates");
     assert_eq!(world.nodes[1].stats().rows, 0);
 }
 
-/// A joiner does not give up whom it has not met yet when its clock is set ahead by so many times the grace time.
+/// Asserts that a joiner does not time out a node that it has not met when its clock jumps ahead by these multiples of
+/// the grace period.
 fn set_ahead_it_gives_up_nobody(times: impl IntoIterator<Item = u64>) {
     let mut world = World::new(2);
     world.sadd_as(Owner::NODE, 1, "lobby", "bob");
     world.settle();
     let joiner = world.add_knowing(member(2, 1), Limits::default(), &[0]);
     world.rounds(5);
-    assert!(world.nodes[joiner].origins.find(world.origin(1)).is_some(), "heard of, but never met");
+    assert!(world.nodes[joiner].origins.find(world.origin(1)).is_some(), "the origin is known, but was never met");
     let grace_ms = Limits::default().grace.as_millis() as u64;
     for times in times {
         let ahead = world.now.plus_ms(times * grace_ms);
@@ -809,22 +810,22 @@ fn set_ahead_it_gives_up_nobody(times: impl IntoIterator<Item = u64>) {
     assert_eq!(world.members_everywhere("lobby"), ["bob"]);
 }
 
-/// The clock of a joiner is set ahead by more than the grace time. It must not give up a node that it has not met yet,
-/// or the whole cluster loses what that node owns.
+/// A joiner's clock jumps ahead by more than the grace period. It must not time out a node that it has not met yet, or
+/// the whole cluster loses that node's ephemeral entries.
 #[test]
-fn a_clock_that_is_set_ahead_gives_up_nobody() {
+fn a_clock_jump_times_out_no_peer() {
     set_ahead_it_gives_up_nobody([10]);
 }
 
-/// Eight such steps must not add up to the grace time either.
+/// Repeated jumps must not add up to the grace period either.
 #[test]
-fn a_clock_that_is_set_ahead_again_and_again_gives_up_nobody() {
+fn repeated_clock_jumps_time_out_no_peer() {
     set_ahead_it_gives_up_nobody(1..=20);
 }
 
 /// A node that is not ready leaves an expired key to its home. Once it is ready, it may be that home itself.
 #[test]
-fn what_expired_before_its_home_was_ready_is_removed_by_it() {
+fn a_home_removes_keys_that_expired_before_it_was_ready() {
     let mut world = forgetful_in(2, SMALL);
     for key in 0..20 {
         world.nodes[1].replica.set(Owner::SHARED, format!("k{key}").as_bytes(), b"v", Some(100), world.now).unwrap();
@@ -835,7 +836,7 @@ fn what_expired_before_its_home_was_ready_is_removed_by_it() {
     world.nodes[0].handle_member_gone(&leaver, GoneReason::Left, right);
     let joiner = world.add_knowing(member(2, 1), Limits::default(), &[0]);
     until_merging(&mut world, joiner, 0);
-    // By its clock all is over already.
+    // By its clock all keys have already expired.
     let fast = right.plus_ms(200_000);
     while world.nodes[joiner].work(fast) {}
     world.rounds(5);

@@ -1,4 +1,5 @@
-//! Nobody waits for a whole merge: what peers send is worked off in slices, counted here in rows and not in time.
+//! Frames and snapshots are applied in bounded slices, so that no command waits for a whole merge. The tests count
+//! entries, not time.
 
 use std::collections::BTreeSet;
 use std::task::{Context, Poll, Waker};
@@ -14,12 +15,12 @@ use crate::store::walk::Cursor;
 
 const MANY: usize = 10 * SLICE_ROWS;
 
-/// Nodes that keep no history: whoever comes needs a snapshot.
+/// Nodes without operation logs, so that every joiner needs a snapshot.
 fn forgetful(count: usize) -> World {
     World::with(count, &Limits { oplog_bytes: 0, ..Limits::default() })
 }
 
-/// Moves frames between two nodes until none is under way, without any work in between.
+/// Exchanges frames between two nodes until none is in flight, without running background work.
 fn exchange(world: &mut World, a: usize, b: usize) {
     for _ in 0..50 {
         world.transmit(a, usize::MAX);
@@ -30,7 +31,7 @@ fn exchange(world: &mut World, a: usize, b: usize) {
     }
 }
 
-/// Works a node to the end, and returns by how many rows it changed in each slice.
+/// Runs a node's work to completion. Returns the change in its entry count for each slice.
 fn work_by_slice(world: &mut World, node: usize) -> Vec<usize> {
     let now = world.now;
     let mut changes = Vec::new();
@@ -55,7 +56,7 @@ fn a_frame_of_many_operations_is_applied_and_confirmed_in_slices() {
     loop {
         let node = &world.nodes[1];
         assert!((slices - 1) * SLICE_ROWS < node.stats().rows && node.stats().rows <= slices * SLICE_ROWS);
-        assert_eq!(node.peers[&from].link.confirming.owed, Some(node.origins.applied(from)), "no more than is applied");
+        assert_eq!(node.peers[&from].link.confirming.owed, Some(node.origins.applied(from)), "confirms what is applied");
         if !world.nodes[1].has_rest() {
             break;
         }
@@ -114,9 +115,9 @@ fn a_large_key_that_a_snapshot_lacks_is_swept_in_slices() {
     assert!(changes.iter().all(|rows| *rows <= SLICE_ROWS), "{changes:?}");
 }
 
-/// A key of each type, one with several and a deadline, and values that three nodes wrote at once.
+/// The data has a key of each type, a deadline, a key with several types, and concurrent values from three nodes.
 #[test]
-fn a_walk_one_piece_at_a_time_meets_what_a_walk_at_once_meets() {
+fn an_incremental_walk_visits_the_same_pieces_as_a_full_walk() {
     let mut world = World::new(3);
     (0..3).for_each(|node| world.isolate(node));
     for node in 0..3 {

@@ -40,7 +40,7 @@ pub(super) fn deleted_in_a_partition(limits: &Limits) -> World {
     world
 }
 
-/// Node 2 returns, and is sent a snapshot before its last step has reached any other node.
+/// Node 2 returns, and is sent a snapshot before its last increment has reached any other node.
 pub(super) fn heal(world: &mut World) {
     world.introduce(2, 0);
     let server = world.origin(0);
@@ -84,7 +84,7 @@ fn tombstones_are_dropped_when_the_absent_node_has_seen_the_deletion() {
 }
 
 #[test]
-fn a_tombstone_outlives_a_confirmation_that_overtakes_the_last_step() {
+fn a_tombstone_outlives_a_confirmation_that_overtakes_the_last_increment() {
     let mut world = World::new(2);
     world.incrby(1, "gold", 1000);
     world.settle();

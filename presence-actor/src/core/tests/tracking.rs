@@ -1,4 +1,4 @@
-//! Who is present, as lists and diffs say it: on cores with manual time, and through handles.
+//! Presence tracking: lists and diffs, on cores with manual time and through handles.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ fn presences(world: &World, node: usize) -> Presences {
     assert_eq!(
         **state.kept_present(&key, world.now).unwrap().get_or_init(|| fresh.clone().into()),
         fresh,
-        "a kept list is stale"
+        "the cached list is stale"
     );
     fresh
 }
@@ -60,7 +60,7 @@ fn present(world: &World, node: usize) -> String {
     in_words(&presences(world, node))
 }
 
-/// What a follower on a node is told now: joins, then leaves.
+/// The next diff for a subscriber on a node: joins, then leaves.
 fn told(world: &World, node: usize, roster: &mut Roster) -> (String, String) {
     let diff = roster.difference(&world.nodes[node], &rows::key_of(b"room"), Changed::All, world.now);
     (in_words(&diff.joins), in_words(&diff.leaves))
@@ -71,7 +71,7 @@ fn words(joins: &str, leaves: &str) -> (String, String) {
 }
 
 #[test]
-fn several_sessions_under_one_key_come_and_go_one_by_one() {
+fn sessions_under_one_key_join_and_leave_independently() {
     let mut world = World::new(2);
     let session = world.nodes[1].replica.open_session();
     let phone = track(&mut world, 0, Owner::NODE, "alice", "phone");
@@ -115,7 +115,7 @@ fn the_sessions_of_a_node_leave_with_it_and_join_again_when_it_returns() {
     world.assert_converged();
 }
 
-/// What a list of players makes of a diff: who comes into the room, and who goes out of it.
+/// The players that the next diff adds to the room and removes from it.
 fn players(world: &World, node: usize, roster: &mut Roster) -> (Vec<Bytes>, Vec<Bytes>) {
     let diff = roster.difference(&world.nodes[node], &rows::key_of(b"room"), Changed::All, world.now);
     (diff.arrived, diff.gone)
@@ -157,7 +157,7 @@ fn turn() -> impl Strategy<Value = Turn> {
     ]
 }
 
-/// Takes a diff into a list of who is in the room, and complains of who arrives twice or is gone twice.
+/// Applies a diff to a set of players. Panics if a player joins or leaves twice.
 fn fold(players: &mut BTreeSet<Bytes>, diff: Diff) {
     assert!(diff.arrived.is_sorted() && diff.gone.is_sorted());
     assert!(diff.gone.iter().all(|key| players.remove(key)), "{players:?} {diff:?}");
@@ -166,8 +166,8 @@ fn fold(players: &mut BTreeSet<Bytes>, diff: Diff) {
 
 proptest! {
     #[test]
-    fn keys_that_arrive_and_go_add_up_to_those_that_are_present(turns in prop::collection::vec(turn(), 1..150)) {
-        // So short a queue that some diffs follow a gap.
+    fn applying_all_diffs_gives_the_present_keys(turns in prop::collection::vec(turn(), 1..150)) {
+        // The queue is short enough that some diffs follow a gap.
         let limits = Limits { watcher_queue: 4, ..Limits::default() };
         let presence = LocalPresence::with(limits, Arc::new(SystemClock));
         let mut room = presence.watch_presences("room").now_or_never().unwrap().unwrap();
@@ -204,10 +204,10 @@ fn next(diffs: &mut PresenceDiffs) -> Option<(String, String)> {
 }
 
 #[tokio::test]
-async fn a_stream_begins_with_everybody_and_goes_on_with_what_changes() {
+async fn a_stream_starts_with_the_full_list_and_continues_with_changes() {
     let presence = LocalPresence::new();
     let mut nobody = presence.watch_presences("elsewhere").await.unwrap();
-    assert_eq!(next(&mut nobody), Some(words("", "")), "the first comes though there is nobody");
+    assert_eq!(next(&mut nobody), Some(words("", "")), "the first diff is sent even if it is empty");
     assert_eq!(next(&mut nobody), None);
     let alice = presence.track("room", "alice", "here").await.unwrap();
     let mut room = presence.watch_presences("room").await.unwrap();
@@ -216,14 +216,14 @@ async fn a_stream_begins_with_everybody_and_goes_on_with_what_changes() {
     alice.update("away").await.unwrap();
     assert_eq!(next(&mut room), Some(words("alice: away", "alice: here")));
     alice.update("away").await.unwrap();
-    assert_eq!(next(&mut room), None, "nothing new was said");
+    assert_eq!(next(&mut room), None, "an identical update causes no diff");
     drop(presence.track("room", "carol", "here").await.unwrap());
-    assert_eq!(next(&mut room), None, "who comes and goes in between is not spoken of");
+    assert_eq!(next(&mut room), None, "a join and a leave between two reads cancel out");
     drop((alice, bob));
     assert_eq!(next(&mut room), Some(words("", "alice: away; bob: here")));
     assert!(presence.presences("room").await.unwrap().is_empty());
     assert_eq!(presence.exists("headcount:presence:room").await, Ok(0));
-    assert_eq!(next(&mut nobody), None, "topics do not hear of each other");
+    assert_eq!(next(&mut nobody), None, "topics are independent");
 }
 
 #[tokio::test]
@@ -244,7 +244,7 @@ async fn a_slow_reader_gets_one_diff_of_everything() {
 }
 
 #[tokio::test]
-async fn a_guard_keeps_its_session_and_takes_only_its_own_row_with_it() {
+async fn a_guard_keeps_its_session_alive_and_removes_only_its_own_entry() {
     let presence = LocalPresence::new();
     let session = presence.session();
     let first = session.track("room", "alice", "1").await.unwrap();
@@ -261,7 +261,7 @@ async fn a_guard_keeps_its_session_and_takes_only_its_own_row_with_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_is_not_confirmed_in_time_is_not_tracked() {
+async fn a_track_that_is_not_confirmed_in_time_is_rolled_back() {
     let mut state = State::clustered(&member(0, 1), Limits::default(), WallMs(0), 0);
     state.handle_member_up(&member(1, 1), WallMs(0));
     let presence = ClusterPresence::new(&Shared::attended(state, Arc::new(SystemClock)));

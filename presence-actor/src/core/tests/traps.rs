@@ -1,9 +1,14 @@
-//! The traps that others fell into, one by one.
+//! Known pitfalls of CRDT replication.
 //!
-//! 1. Remove before add. 2. Snapshot rows beyond its vector (a snapshot under fire). 3. Counters that come back. 4.
-//!    Expiry by each for himself. 5. Gone at different moments. 6. Ghosts in the vector. 7. A message that overtakes an
-//!    interest. 8. A homed reply that overtakes its write: [`super::homed`]. 9. An incarnation used twice: the cluster
-//!    crate's `id` and `tests/membership.rs`.
+//! 1. A removal that arrives before its addition.
+//! 2. Snapshot entries that the snapshot's vector does not cover, because of concurrent writes.
+//! 3. Resurrected counters.
+//! 4. Expiry decided by each node independently.
+//! 5. Nodes that declare a peer Gone at different times.
+//! 6. Dead origins in the version vector.
+//! 7. A message that overtakes a subscription.
+//! 8. An atomic reply that overtakes its write: tested with the atomic commands.
+//! 9. A reused incarnation: tested in the cluster crate's `id` and `tests/membership.rs`.
 
 use headcount_cluster::GoneReason;
 
@@ -35,7 +40,7 @@ fn an_addition_wins_over_a_removal_that_had_not_seen_it() {
     world.sadd(0, "lobby", "alice");
     world.settle();
     world.srem(0, "lobby", "alice");
-    assert_eq!(world.sadd(1, "lobby", "alice"), 0, "it was there, and is written all the same");
+    assert_eq!(world.sadd(1, "lobby", "alice"), 0, "the member exists, but is written again");
     world.settle();
     assert_eq!(world.members_everywhere("lobby"), ["alice"]);
 }
@@ -69,11 +74,11 @@ fn two_deletes_that_saw_the_same_increments_erase_them_once() {
 
 /// A subscription that is made right after a node is ready must be known to all.
 #[test]
-fn a_joiner_is_ready_when_it_has_met_all_that_a_ready_peer_knows_or_has_waited_long_enough() {
+fn a_joiner_is_ready_once_it_has_met_all_known_nodes_or_timed_out() {
     let mut world = World::new(2);
     let joiner = world.add_knowing(member(2, 1), Limits::default(), &[0]);
     world.flush();
-    assert_eq!(world.nodes[joiner].ready(), None, "node 1 is to be met");
+    assert_eq!(world.nodes[joiner].ready(), None, "it has not met node 1 yet");
     world.introduce(joiner, 1);
     world.flush();
     assert!(world.nodes[joiner].ready().is_some());
@@ -82,19 +87,19 @@ fn a_joiner_is_ready_when_it_has_met_all_that_a_ready_peer_knows_or_has_waited_l
     world.flush();
     assert_eq!(world.nodes[patient].ready(), None);
     (0..25).for_each(|_| world.gossip(patient));
-    assert!(world.nodes[patient].ready().is_some(), "who cannot be reached does not keep it for ever");
+    assert!(world.nodes[patient].ready().is_some(), "an unreachable node does not block it forever");
 }
 
-/// The snapshot of a node that erased part of a contribution has no row of it.
+/// The snapshot of a node that deleted part of a contribution has no entry for it.
 #[test]
-fn a_counter_that_was_erased_in_part_does_not_come_back_by_a_snapshot() {
+fn a_partly_deleted_counter_is_not_resurrected_by_a_snapshot() {
     let limits = Limits { oplog_bytes: 0, ..Limits::default() };
     let mut world = World::with(3, &limits);
     world.incrby(0, "games", 5);
     world.settle();
     world.cut(0, 1);
     world.cut(2, 1);
-    world.incrby(0, "games", 1); // node 1 does not hear of it
+    world.incrby(0, "games", 1); // node 1 does not receive this
     world.del(1, "games");
     world.flush();
     world.link(0, 1);
@@ -114,9 +119,9 @@ fn a_set_and_an_unseen_increment_add_up() {
     world.assert_converged();
 }
 
-/// Each node for himself would lose the extension on some.
+/// If each node expired the key independently, the replicas would diverge.
 #[test]
-fn an_extension_that_had_not_seen_the_expiry_survives() {
+fn an_extension_concurrent_with_the_expiry_does_not_save_the_value() {
     let mut world = World::new(2);
     world.nodes[0].replica.set(Owner::SHARED, b"k", b"v", Some(1), world.now).unwrap();
     world.flush();
@@ -159,9 +164,9 @@ fn a_key_is_removed_by_its_home_when_the_origin_of_its_deadline_is_gone() {
     assert_eq!((world.nodes[1].stats().rows, world.nodes[2].stats().rows), (0, 0));
 }
 
-/// A snapshot from a node that has not declared the owner Gone yet still has its rows.
+/// A snapshot from a node that has not declared the owner Gone yet still has its entries.
 #[test]
-fn rows_of_a_gone_owner_do_not_come_back_by_a_snapshot() {
+fn entries_of_a_gone_owner_are_not_resurrected_by_a_snapshot() {
     let limits = Limits { oplog_bytes: 0, ..Limits::default() };
     let mut world = World::with(3, &limits);
     world.sadd_as(Owner::NODE, 0, "lobby", "alice");
@@ -184,9 +189,9 @@ fn rows_of_a_gone_owner_do_not_come_back_by_a_snapshot() {
     assert_eq!(world.nodes[1].digest(), world.nodes[2].digest(), "what one declared Gone, the other drops too");
 }
 
-/// The word of a third node that the leaver is Gone must not cut the link before the goodbye is confirmed.
+/// A third node's report that the leaver is Gone must not close the link before the leave is confirmed.
 #[test]
-fn the_word_of_a_third_node_does_not_cut_a_leaver_off_before_its_last_words() {
+fn a_third_nodes_report_does_not_disconnect_a_leaver_before_its_last_writes() {
     let mut world = World::new(3);
     world.sadd(2, "lobby", "last words");
     let leaver = world.members[2].clone();
@@ -203,10 +208,10 @@ fn the_word_of_a_third_node_does_not_cut_a_leaver_off_before_its_last_words() {
     assert!(told.contains(&StateEvent::DeclareGone(leaver.origin(), GoneReason::Left)), "{told:?}");
 }
 
-/// A new node hears that a member which it has not met is Gone. If it linked with that member after the cut, it would
-/// give it a snapshot without what it owns, and the living owner would lose that.
+/// A joiner learns that a member which it has not met is Gone. If it later linked with that member, it would send a
+/// snapshot without the member's ephemeral entries, and the running owner would lose them.
 #[test]
-fn what_is_gone_for_a_peer_is_so_for_the_membership_of_a_node_that_never_met_it() {
+fn a_joiner_declares_a_member_gone_that_its_peer_reports_as_gone() {
     let mut world = World::new(2);
     world.sadd(0, "lobby", "bob");
     world.flush();
@@ -220,9 +225,9 @@ fn what_is_gone_for_a_peer_is_so_for_the_membership_of_a_node_that_never_met_it(
     assert_eq!(told.iter().filter(|event| **event == fence).count(), 1, "{told:?}");
 }
 
-/// The owner is given up here while a snapshot with its rows is under way.
+/// The owner times out on the joiner while a snapshot with its entries is in flight.
 #[test]
-fn rows_of_an_owner_that_was_given_up_meanwhile_stay_out_of_a_snapshot() {
+fn snapshot_entries_of_an_owner_that_timed_out_meanwhile_are_skipped() {
     let mut world = World::new(2);
     world.sadd_as(Owner::NODE, 0, "lobby", "alice");
     world.nodes[0].replica.hset(Owner::NODE, b"at", &[b"alice", b"7"], world.now).unwrap();
@@ -238,12 +243,12 @@ fn rows_of_an_owner_that_was_given_up_meanwhile_stay_out_of_a_snapshot() {
     world.gone_at(joiner, 0);
     world.flush();
     assert_eq!(world.nodes[joiner].stats().snapshots_loaded, 1);
-    assert_eq!(world.nodes[joiner].stats().rows, 1, "bob, who is shared");
+    assert_eq!(world.nodes[joiner].stats().rows, 1, "only the shared member remains");
     world.check_invariants();
 }
 
 #[test]
-fn what_was_deleted_of_a_contribution_is_not_asserted_again() {
+fn the_deleted_part_of_a_contribution_is_not_rewritten_after_reincarnation() {
     let mut world = World::new(2);
     world.nodes[0].replica.incrby(Owner::NODE, b"online", 3, world.now).unwrap();
     world.settle();
@@ -264,7 +269,7 @@ fn what_was_deleted_of_a_contribution_is_not_asserted_again() {
 }
 
 #[test]
-fn an_owners_rows_are_hidden_when_it_is_down_shown_on_return_and_dropped_when_it_is_gone() {
+fn owned_entries_are_hidden_when_down_shown_when_up_and_dropped_when_gone() {
     let mut world = World::new(2);
     world.sadd_as(Owner::NODE, 0, "lobby", "alice");
     world.sadd(0, "lobby", "bob");
@@ -284,7 +289,7 @@ fn an_owners_rows_are_hidden_when_it_is_down_shown_on_return_and_dropped_when_it
 }
 
 #[test]
-fn a_node_that_was_given_up_asserts_what_it_owns_again_and_loses_nothing_it_wrote() {
+fn a_node_that_timed_out_rewrites_its_owned_entries_and_loses_no_write() {
     let mut world = World::new(2);
     world.sadd_as(Owner::NODE, 0, "lobby", "alice");
     world.nodes[0].replica.hset(Owner::NODE, b"at", &[b"alice", b"7"], world.now).unwrap();
@@ -307,7 +312,7 @@ fn a_node_that_was_given_up_asserts_what_it_owns_again_and_loses_nothing_it_wrot
     world.check_invariants();
 }
 
-/// Subscribe, then request: the reply has an address, because interest and messages travel in one order.
+/// Subscribe, then request: the reply finds its subscriber, because subscriptions and messages are sent in order.
 #[test]
 fn a_message_never_overtakes_the_interest_of_its_publisher() {
     let mut world = World::new(2);
@@ -319,7 +324,7 @@ fn a_message_never_overtakes_the_interest_of_its_publisher() {
     world.transmit(0, usize::MAX);
     while world.deliver(0, 1, false) {
         if next(&requests).is_some() {
-            assert_eq!(world.nodes[1].publish(b"late", b"!").unwrap(), 1, "the answer has an address");
+            assert_eq!(world.nodes[1].publish(b"late", b"!").unwrap(), 1, "the reply has a subscriber");
         }
     }
     world.flush();
@@ -364,7 +369,7 @@ fn what_a_dead_node_sent_to_only_one_reaches_the_others() {
     assert_eq!(world.nodes[1].stats().snapshots_served, 0, "one operation was missing, not all");
 }
 
-/// Advertising what dead origins wrote must not make peers ask again and again (Phoenix, issue 135).
+/// Advertising the writes of dead origins must not make peers request them repeatedly (Phoenix, issue 135).
 #[test]
 fn traffic_after_a_death_returns_to_its_baseline() {
     let mut world = World::new(3);
@@ -410,7 +415,7 @@ fn a_joiner_that_meets_the_nodes_one_after_the_other_loads_one_snapshot() {
     let joiner = world.add_knowing(member(2, 1), Limits::default(), &[0]);
     world.flush();
     assert_eq!(world.nodes[joiner].stats().snapshots_loaded, 1);
-    // Node 1 writes, and all that it knows have it.
+    // Node 1 writes, and all peers that it knows confirm.
     for n in 0..5 {
         world.sadd(1, "lobby", &format!("late {n}"));
         world.transmit(1, usize::MAX);
@@ -425,9 +430,9 @@ fn a_joiner_that_meets_the_nodes_one_after_the_other_loads_one_snapshot() {
     assert_eq!(world.nodes[joiner].stats().snapshots_loaded, 1);
 }
 
-/// An answer to an old pull is no news once the snapshot is loaded.
+/// The reply to an old pull is obsolete once the snapshot is loaded.
 #[test]
-fn an_answer_from_before_a_snapshot_does_not_ask_for_another() {
+fn a_stale_pull_reply_does_not_trigger_another_snapshot() {
     let mut world = World::new(3);
     world.fill(0, "lobby", 2_000);
     world.rest();
@@ -438,7 +443,7 @@ fn an_answer_from_before_a_snapshot_does_not_ask_for_another() {
     while world.deliver(1, joiner, false) {}
     world.transmit(joiner, usize::MAX);
     while world.deliver(joiner, 1, false) {}
-    world.transmit(1, usize::MAX); // its answer is under way until the load from node 0 is over
+    world.transmit(1, usize::MAX); // its reply stays in flight until the load from node 0 is over
     while world.deliver(joiner, 0, false) || world.deliver(0, joiner, false) || world.deliver(0, joiner, true) {
         world.transmit(0, usize::MAX);
         world.transmit(joiner, usize::MAX);
@@ -449,15 +454,15 @@ fn an_answer_from_before_a_snapshot_does_not_ask_for_another() {
     assert_eq!(world.nodes[joiner].stats().snapshots_loaded, 1);
 }
 
-/// Rows that are read after the vector was noted, and removed before the receiver joins it.
+/// Covers entries that are read after the vector was recorded, and removed before the receiver merges it.
 #[test]
-fn a_snapshot_under_fire_is_exact() {
+fn a_snapshot_taken_during_concurrent_writes_is_exact() {
     let mut world = World::new(3);
     world.fill(0, "lobby", 3_000);
     world.rest();
     let joiner = world.add(member(3, 1), Limits::default());
     for n in 0..3_000 {
-        // Everybody goes on writing and removing while chunks are under way one by one.
+        // All nodes keep writing and removing while the chunks arrive one by one.
         world.srem(n % 3, "lobby", &(n * 7 % 3_000).to_string());
         world.sadd(n % 3, "lobby", &format!("new{n}"));
         world.incrby(n % 3, "games", 1);
@@ -480,10 +485,9 @@ fn a_snapshot_under_fire_is_exact() {
     assert_eq!(world.everywhere("games").as_deref(), Some("3000"));
 }
 
-/// Who hears of something finds it, though the operation before the message still waits for what it observed of a third
-/// node.
+/// A subscriber sees the writes that preceded a message, even if they were waiting for an operation of a third node.
 #[test]
-fn a_message_waits_with_the_operation_before_it() {
+fn a_message_waits_for_the_preceding_operation() {
     let mut world = World::new(3);
     let mailbox = world.hear(2, "changed");
     world.flush();
@@ -505,8 +509,8 @@ fn a_message_waits_with_the_operation_before_it() {
     assert_eq!(world.nodes[2].stats().messages_dropped, 0);
 }
 
-/// The log does not reach back to what the subscriber's node lacks, so that nothing is pushed to it until it has loaded
-/// a snapshot.
+/// The log no longer has what the subscriber's node lacks, so no operation is pushed to it until it has loaded a
+/// snapshot.
 #[test]
 fn a_message_waits_for_the_snapshot_that_has_what_was_written_before_it() {
     let mut world = World::with(3, &Limits { oplog_bytes: 0, ..Limits::default() });
@@ -533,7 +537,7 @@ fn a_message_waits_for_the_snapshot_that_has_what_was_written_before_it() {
                 heard += 1;
                 let written: usize = std::str::from_utf8(&payload).unwrap().parse().unwrap();
                 let found = world.get(1, "round").map_or(0, |round| round.parse().unwrap());
-                assert!(found >= written, "hears {written} and finds {found}");
+                assert!(found >= written, "received message {written} but read {found}");
             }
         }
         world.pass(200);
@@ -546,7 +550,7 @@ fn a_message_waits_for_the_snapshot_that_has_what_was_written_before_it() {
 }
 
 #[test]
-fn messages_that_wait_are_bounded_and_those_of_the_dead_are_dropped_and_both_are_counted() {
+fn buffered_messages_are_dropped_and_counted_on_overflow_or_publisher_death() {
     let mut world = World::with(3, &Limits { peer_queue_bytes: 100, ..Limits::default() });
     let mailbox = world.hear(2, "changed");
     world.flush();

@@ -1,4 +1,5 @@
-//! What watchers are told is what readers see: by a table, by hand, and by a copy that is kept from changes alone.
+//! Watch events must match what readers see. Checked with a table, with scenarios, and with a mirror that is built only
+//! from the events.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -65,13 +66,13 @@ impl Ear {
         self.events().into_iter().map(change).collect()
     }
 
-    /// What was heard since, in words.
+    /// Takes the queued changes and formats them.
     fn hears(&self) -> Vec<String> {
         self.changes().iter().map(in_words).collect()
     }
 }
 
-/// `Set f:1>2 by n0` and the like; the deadline without its base.
+/// Formats a change like `Set f 1>2 by n0`. Deadlines are in thousands of seconds.
 fn in_words(change: &Change) -> String {
     let text = |bytes: &Bytes| String::from_utf8(bytes.to_vec()).unwrap();
     let value = |bytes: &Option<Bytes>| match (bytes, change.kind) {
@@ -94,7 +95,7 @@ fn in_words(change: &Change) -> String {
 
 type Do = fn(&mut State, WallMs);
 
-/// What is there, what is done, and what both nodes' watchers hear of that.
+/// The name, the setup, the command, and the changes that watchers on both nodes receive.
 const TABLE: &[(&str, Do, Do, &[&str])] = &[
     ("SET", |_, _| {}, |s, n| s.replica.set(SHARED, b"k", b"v", None, n).unwrap(), &["Set ->v by n0"]),
     (
@@ -246,10 +247,10 @@ const TABLE: &[(&str, Do, Do, &[&str])] = &[
 ];
 
 #[test]
-fn each_command_is_heard_alike_on_the_node_that_writes_and_on_another() {
+fn each_command_gives_the_same_changes_locally_and_on_a_peer() {
     for (name, before, what, expected) in TABLE {
         let mut world = World::new(2);
-        // A round number, to read deadlines by.
+        // A round number makes the deadlines readable.
         world.now = WallMs(1_000_000_000);
         let now = world.now;
         before(&mut world.nodes[0], now);
@@ -264,7 +265,7 @@ fn each_command_is_heard_alike_on_the_node_that_writes_and_on_another() {
 }
 
 #[test]
-fn rows_of_a_node_that_falls_silent_go_and_come_back_and_go_for_good_once() {
+fn owned_entries_are_reported_on_down_and_up_but_not_again_on_gone() {
     let mut world = World::new(2);
     world.sadd_as(Owner::NODE, 1, "lobby", "bob");
     world.sadd(1, "lobby", "carol");
@@ -278,11 +279,11 @@ fn rows_of_a_node_that_falls_silent_go_and_come_back_and_go_for_good_once() {
     world.down(1);
     world.gone_at(0, 1);
     world.work();
-    assert_eq!(ear.hears(), ["Removed bob"], "that its rows are dropped is nothing new");
+    assert_eq!(ear.hears(), ["Removed bob"], "dropping hidden entries is not reported again");
 }
 
 #[test]
-fn an_expiry_is_told_when_it_is_seen_and_once_whoever_removes_the_key() {
+fn an_expiry_is_reported_once_at_the_deadline_on_every_node() {
     let mut world = World::new(2);
     world.sadd(0, "k", "a");
     world.nodes[0].replica.expire(b"k", 1, world.now).unwrap();
@@ -300,11 +301,11 @@ fn an_expiry_is_told_when_it_is_seen_and_once_whoever_removes_the_key() {
 }
 
 #[test]
-fn a_write_after_the_deadline_is_told_after_the_expiry_and_does_not_take_its_blame() {
+fn a_write_after_the_deadline_is_reported_separately_after_the_expiry() {
     let mut world = World::new(1);
     world.nodes[0].replica.set(SHARED, b"k", b"old", Some(1), world.now).unwrap();
     let ear = Ear::on_key(&mut world, 0, "k");
-    world.now = world.now.plus_ms(1_000); // and nothing has looked at the clock
+    world.now = world.now.plus_ms(1_000); // no expiry processing has run yet
     world.set(0, "k", "new");
     assert_eq!(ear.hears(), ["Expired old>-", "Set ->new by n0"]);
 }
@@ -317,7 +318,7 @@ fn an_extension_that_comes_late_shows_the_key_again() {
     world.nodes[0].replica.expire(b"k", 1, world.now).unwrap();
     world.flush();
     let ear = Ear::on_key(&mut world, 1, "k");
-    world.nodes[0].replica.expire(b"k", 1_000_000, world.now).unwrap(); // and node 1 does not hear of it in time
+    world.nodes[0].replica.expire(b"k", 1_000_000, world.now).unwrap(); // node 1 does not receive it in time
     world.pass(1_000);
     assert_eq!(ear.hears(), ["Expired a", "Expired b"]);
     world.flush();
@@ -341,7 +342,7 @@ fn a_deadline_that_is_set_in_the_past_expires_the_whole_key() {
 }
 
 #[test]
-fn who_begins_to_watch_is_not_told_of_what_it_did_not_see() {
+fn a_new_watcher_is_not_notified_of_an_earlier_expiry() {
     let mut world = World::new(1);
     world.nodes[0].replica.set(SHARED, b"k", b"v", Some(1), world.now).unwrap();
     world.now = world.now.plus_ms(1_000);
@@ -351,7 +352,7 @@ fn who_begins_to_watch_is_not_told_of_what_it_did_not_see() {
 }
 
 #[test]
-fn a_key_that_began_anew_after_an_expiry_that_another_was_to_remove_is_watched_as_any() {
+fn a_key_recreated_before_a_peer_removed_it_is_watched_normally() {
     let mut world = World::new(2);
     world.nodes[1].replica.set(SHARED, b"k", b"v", Some(1), world.now).unwrap();
     world.flush();
@@ -365,7 +366,7 @@ fn a_key_that_began_anew_after_an_expiry_that_another_was_to_remove_is_watched_a
 }
 
 #[test]
-fn a_snapshot_is_told_as_what_it_changes() {
+fn a_snapshot_is_reported_as_the_changes_it_makes() {
     let limits = Limits { oplog_bytes: 0, ..Limits::default() };
     let mut world = World::with(2, &limits);
     for (key, member) in [("k", "a"), ("k", "b")] {
@@ -377,15 +378,15 @@ fn a_snapshot_is_told_as_what_it_changes() {
     world.cut(0, 1);
     world.srem(0, "k", "a");
     world.sadd(0, "k", "c");
-    (0..3).for_each(|_| world.gossip(0)); // its history is forgotten
+    (0..3).for_each(|_| world.gossip(0)); // prunes its log
     world.link(0, 1);
     world.settle();
     assert!(world.nodes[1].stats().snapshots_loaded > loaded);
-    assert_eq!(ear.hears(), ["Added c", "Removed a"], "and nobody is named");
+    assert_eq!(ear.hears(), ["Added c", "Removed a"], "changes from a snapshot have no author");
 }
 
 #[test]
-fn a_prefix_covers_what_begins_with_it_and_an_ended_watch_hears_nothing() {
+fn a_prefix_watch_covers_matching_keys_and_an_ended_watch_gets_nothing() {
     let mut world = World::new(1);
     let now = world.now;
     let prefix = |name: &str| Selector::Prefix(name.as_bytes().into());
@@ -407,7 +408,7 @@ fn a_prefix_covers_what_begins_with_it_and_an_ended_watch_hears_nothing() {
 }
 
 #[test]
-fn a_slow_watcher_is_told_what_it_missed_and_starts_anew_from_what_is_there() {
+fn a_slow_watcher_gets_a_gap_and_resumes_from_the_current_state() {
     let limits = Limits { watcher_queue: 2, ..Limits::default() };
     let mut world = World::with(1, &limits);
     let ear = Ear::on_key(&mut world, 0, "k");
@@ -424,11 +425,11 @@ fn a_slow_watcher_is_told_what_it_missed_and_starts_anew_from_what_is_there() {
     let now = world.nodes[0].replica.watched_now(&ear.selector, &ear.mailbox, world.now).unwrap();
     assert_eq!(now.len(), 6);
     world.sadd(0, "k", "g");
-    assert_eq!(ear.hears(), ["Added g by n0"], "and what it already has is not told again");
+    assert_eq!(ear.hears(), ["Added g by n0"], "changes in the current state are not repeated");
 }
 
 #[test]
-fn the_caps_hold_at_the_cap_and_refuse_one_past_it() {
+fn watch_limits_accept_the_bound_and_reject_one_more() {
     let limits = Limits { max_watches: 1, max_key_bytes: 2, ..Limits::default() };
     let mut state = State::local(limits, 0);
     let key = |name: &[u8]| Selector::Key(name.into());
@@ -444,13 +445,13 @@ fn the_caps_hold_at_the_cap_and_refuse_one_past_it() {
     assert!(matches!(state.replica.watched_now(&key(b"ab"), &mailbox, WallMs(0)), Err(Error::Closed)));
 }
 
-/// Keys as a watcher knows them from changes alone.
+/// The keyspace as a watcher reconstructs it from changes alone.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 struct Copy {
     strings: BTreeMap<Bytes, Bytes>,
     members: BTreeSet<(Bytes, Bytes)>,
     fields: BTreeMap<(Bytes, Bytes), Bytes>,
-    /// With how often each is in the list.
+    /// The number of occurrences of each element.
     elements: BTreeMap<(Bytes, Bytes), usize>,
     deadlines: BTreeMap<Bytes, Bytes>,
 }
@@ -532,14 +533,14 @@ impl Copy {
     }
 }
 
-/// A step of the convergence tests, or what a node's membership says of another.
+/// A step of the convergence tests, or a membership event on one node.
 #[derive(Debug, Clone)]
 enum Happening {
     Step(Step),
     Up(usize, usize),
     Down(usize, usize),
     Gone(usize, usize),
-    /// A watcher comes late.
+    /// Adds watchers to a node.
     Watch(usize),
 }
 
@@ -556,7 +557,7 @@ fn happening() -> impl Strategy<Value = Happening> {
     ]
 }
 
-/// Lets things happen to a world in which each node is watched, and compares after each what watchers and readers know.
+/// Applies the inputs while every node is watched, and compares the mirrors with the replicas after each.
 fn watch_while(limits: &Limits, happenings: &[Happening]) {
     let mut world = World::with(NODES, limits);
     let mut ears = Vec::new();
@@ -590,7 +591,7 @@ fn watch_while(limits: &Limits, happenings: &[Happening]) {
     }
 }
 
-/// Two new watchers on a node: of a key, and of all keys, each with what is there already.
+/// Adds a key watcher and a prefix watcher to a node, each with a mirror of the current state.
 fn listen(world: &mut World, node: usize, ears: &mut Vec<(usize, Ear, Copy)>) {
     for selector in [Selector::Key(b"k\0"[..].into()), Selector::Prefix(b"k"[..].into())] {
         let now = world.now;
@@ -618,18 +619,18 @@ proptest! {
     #![proptest_config(convergence::cases())]
 
     #[test]
-    fn a_copy_kept_from_changes_is_what_readers_see(happenings in prop::collection::vec(happening(), 1..150)) {
+    fn a_mirror_built_from_changes_matches_the_replica(happenings in prop::collection::vec(happening(), 1..150)) {
         watch_while(&Limits::default(), &happenings);
     }
 
     #[test]
-    fn a_copy_kept_from_changes_is_what_readers_see_of_snapshots_too(happenings in prop::collection::vec(happening(), 1..150)) {
+    fn a_mirror_matches_the_replica_after_snapshots(happenings in prop::collection::vec(happening(), 1..150)) {
         watch_while(&Limits { oplog_bytes: 0, ..Limits::default() }, &happenings);
     }
 }
 
 #[test]
-fn a_return_after_gone_is_told_to_peers_and_is_nothing_new_at_home() {
+fn a_return_after_gone_is_reported_on_peers_but_not_locally() {
     let mut world = World::new(2);
     world.sadd_as(Owner::NODE, 1, "lobby", "bob");
     world.settle();
@@ -647,7 +648,7 @@ fn a_return_after_gone_is_told_to_peers_and_is_nothing_new_at_home() {
     assert!(ears[1].hears().is_empty());
 }
 
-/// A clock that goes with tokio's, which a test holds.
+/// A wall clock that follows tokio's paused clock.
 #[derive(Debug)]
 struct Paused(tokio::time::Instant);
 
@@ -658,7 +659,7 @@ impl headcount_cluster::WallClock for Paused {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_an_actor_a_watch_hears_of_an_expiry_though_nobody_writes() {
+async fn without_an_actor_a_watch_reports_an_expiry_on_an_idle_node() {
     use ChangeKind::{Deadline, Expired, Set};
     let clock = Arc::new(Paused(tokio::time::Instant::now()));
     let presence = LocalPresence::with(Limits::default(), clock);
@@ -676,8 +677,8 @@ async fn without_an_actor_a_watch_hears_of_an_expiry_though_nobody_writes() {
     assert_eq!(presence.exists("k").await, Ok(0));
 }
 
-/// A chunk of a snapshot can take one field and bring another: who replays that must not think in between that the
-/// key, and its deadline, are gone.
+/// A snapshot chunk can remove one field and add another. A watcher that replays the changes must not see an empty key
+/// in between, or it would drop the deadline.
 #[test]
 fn a_key_that_stays_is_never_empty_in_between() {
     let (now, later) = (WallMs(1_000_000), 1_000);

@@ -1,8 +1,7 @@
-//! A few cores, the links between them, and the clock: all moved by hand.
+//! The test harness: several cores with a manual network and a manual clock.
 //!
-//! A link is two queues of frames in each direction, one per class. Cutting it loses what is under way, as a broken TCP
-//! connection does. Nothing happens unless a test says so, and [`World::settle`] is the only place that goes on until
-//! all is quiet.
+//! A link has two frame queues in each direction, one for each class. Cutting it loses the frames in flight, as a
+//! broken TCP connection does. Nothing happens unless a test drives it; [`World::settle`] runs until nothing changes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -56,7 +55,7 @@ impl World {
         Self::in_portions(count, limits, Portions::default())
     }
 
-    /// Nodes that do so much at once, those that come later too.
+    /// Like the other constructors, with batch sizes that also apply to nodes added later.
     pub(super) fn in_portions(count: usize, limits: &Limits, portions: Portions) -> Self {
         let now = WallMs(1_000_000);
         let mut world = Self { nodes: vec![], members: vec![], now, portions, links: BTreeMap::new() };
@@ -67,13 +66,13 @@ impl World {
         world
     }
 
-    /// Adds a node that knows all and is linked to all.
+    /// Adds a node that is linked to all others.
     pub(super) fn add(&mut self, member: Member, limits: Limits) -> usize {
         let met: Vec<usize> = (0..self.nodes.len()).collect();
         self.add_knowing(member, limits, &met)
     }
 
-    /// Adds a node that has met only some.
+    /// Adds a node that knows only the given peers.
     pub(super) fn add_knowing(&mut self, member: Member, limits: Limits, met: &[usize]) -> usize {
         let index = self.nodes.len();
         let state = self.start(&member, limits, index as u64);
@@ -95,7 +94,7 @@ impl World {
         state
     }
 
-    /// A node's process dies and starts again under its name, with nothing, and meets some of the others.
+    /// Restarts a node under the same name, without data, and links it to the given peers.
     pub(super) fn restart_knowing(&mut self, node: usize, met: &[usize]) {
         self.isolate(node);
         let old = self.members[node].clone();
@@ -112,13 +111,13 @@ impl World {
         self.nodes[node].handle_seeds_tried(met.len());
     }
 
-    /// A node's process dies and starts again under its name, with nothing, and meets all others.
+    /// Restarts a node under the same name, without data, and links it to all others.
     pub(super) fn restart(&mut self, node: usize) {
         let others: Vec<usize> = (0..self.nodes.len()).filter(|other| *other != node).collect();
         self.restart_knowing(node, &others);
     }
 
-    /// A node goes on under a new incarnation, because others hold the old one for Gone.
+    /// Gives a running node a new incarnation, as when its peers have declared the old one Gone.
     pub(super) fn reincarnate(&mut self, node: usize) {
         self.isolate(node);
         self.members[node] = member(node, self.members[node].incarnation.0 + 1);
@@ -162,12 +161,12 @@ impl World {
         self.links.contains_key(&(a, b))
     }
 
-    /// Cuts a node off from all, without a word.
+    /// Cuts all links of a node, without any membership event.
     pub(super) fn isolate(&mut self, node: usize) {
         (0..self.nodes.len()).filter(|other| *other != node).for_each(|other| self.cut(node, other));
     }
 
-    /// The membership of every other node says that this one is Down.
+    /// Isolates a node and marks it Down on all others.
     pub(super) fn down(&mut self, node: usize) {
         self.isolate(node);
         let member = self.members[node].clone();
@@ -178,7 +177,7 @@ impl World {
         }
     }
 
-    /// One node's membership says that a member is Gone.
+    /// Marks `node` as Gone on node `at`.
     pub(super) fn gone_at(&mut self, at: usize, node: usize) {
         let member = self.members[node].clone();
         self.nodes[at].handle_member_gone(&member, GoneReason::GraceOver, self.now);
@@ -193,7 +192,7 @@ impl World {
         self.work();
     }
 
-    /// Lets a node put what is due on its links, at most `most` frames a link and class.
+    /// Moves a node's pending frames onto its links, up to the given number for each link and class.
     pub(super) fn transmit(&mut self, from: usize, most: usize) {
         for ((_, to), wire) in self.links.iter_mut().filter(|((source, _), _)| *source == from) {
             let to = self.members[*to].origin();
@@ -208,7 +207,7 @@ impl World {
         let Some(wire) = self.links.get_mut(&(from, to)) else { return false };
         let Some(frame) = (if bulk { wire.bulk.pop_front() } else { wire.stream.pop_front() }) else { return false };
         let origin = self.members[from].origin();
-        self.nodes[to].handle_frame(origin, &frame, self.now).expect("cores understand each other");
+        self.nodes[to].handle_frame(origin, &frame, self.now).expect("a frame from another core is valid");
         true
     }
 
@@ -229,7 +228,7 @@ impl World {
         self.nodes[node].handle_gossip(self.now);
     }
 
-    /// Delivers until nothing is under way. No time passes.
+    /// Delivers frames until none is in flight. No time passes.
     pub(super) fn flush(&mut self) {
         loop {
             for node in 0..self.nodes.len() {
@@ -263,10 +262,10 @@ impl World {
                 return;
             }
         }
-        panic!("the world does not come to rest: {before:?}");
+        panic!("the world does not settle: {before:?}");
     }
 
-    /// Gossip rounds of all nodes, with all that follows.
+    /// Runs gossip rounds on all nodes, and delivers all frames after each.
     pub(super) fn rounds(&mut self, rounds: usize) {
         for _ in 0..rounds {
             self.now = self.now.plus_ms(ROUND_MS);
@@ -275,7 +274,7 @@ impl World {
         }
     }
 
-    /// Lives for hours or days, in rounds of a minute.
+    /// Simulates hours or days of uptime, in rounds of one minute.
     pub(super) fn live(&mut self, span: Duration) {
         for _ in 0..=span.as_secs() / 60 {
             self.now = self.now.plus_ms(60_000);
@@ -287,7 +286,7 @@ impl World {
         }
     }
 
-    /// Settles, and goes on until history that all have is forgotten.
+    /// Settles, then runs until fully replicated operations are pruned from the logs.
     pub(super) fn rest(&mut self) {
         self.settle();
         for _ in 0..30 {
@@ -350,21 +349,21 @@ impl World {
         members
     }
 
-    /// What all nodes show for a string; panics when they differ.
+    /// The value of a string on all nodes. Panics if they differ.
     pub(super) fn everywhere(&self, key: &str) -> Option<String> {
         let shown: Vec<_> = (0..self.nodes.len()).map(|node| self.get(node, key)).collect();
         assert!(shown.windows(2).all(|pair| pair[0] == pair[1]), "{key}: {shown:?}");
         shown[0].clone()
     }
 
-    /// What all nodes show for a set; panics when they differ.
+    /// The members of a set on all nodes. Panics if they differ.
     pub(super) fn members_everywhere(&self, key: &str) -> Vec<String> {
         let shown: Vec<_> = (0..self.nodes.len()).map(|node| self.smembers(node, key)).collect();
         assert!(shown.windows(2).all(|pair| pair[0] == pair[1]), "{key}: {shown:?}");
         shown[0].clone()
     }
 
-    /// Panics when two nodes hold different rows.
+    /// Panics if two nodes hold different entries or version vectors.
     pub(super) fn assert_converged(&self) {
         let digests: Vec<u64> = self.nodes.iter().map(|node| node.digest()).collect();
         assert!(digests.windows(2).all(|pair| pair[0] == pair[1]), "{digests:?}\n{:#?}", self.dump());
@@ -389,7 +388,7 @@ impl World {
     }
 }
 
-/// What a subscriber has in its queue.
+/// Takes all events from a subscriber's queue.
 pub(super) fn heard(mailbox: &Mailbox<Event>) -> Vec<Event> {
     let mut context = Context::from_waker(Waker::noop());
     let mut next = || if let Poll::Ready(event) = mailbox.poll_next(&mut context) { event } else { None };

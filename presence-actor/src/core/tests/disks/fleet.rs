@@ -1,4 +1,4 @@
-//! A world in which each node has a file, and may be switched off.
+//! A world in which each node has a data file and can be shut down.
 
 use std::ops::{Deref, DerefMut};
 
@@ -10,7 +10,7 @@ use crate::core::{Checkpoint, Restore, State};
 use crate::limits::Limits;
 use crate::portions::Portions;
 
-/// Gossip rounds in which a fleet forgets an origin.
+/// Gossip rounds that a cluster needs to forget an origin.
 pub(super) const FORGETTING_ROUNDS: usize = 120;
 
 pub(super) const SMALL: Portions =
@@ -24,7 +24,7 @@ pub(super) struct Fleet {
 #[derive(Default)]
 pub(super) struct File {
     pub(super) pages: Vec<Bytes>,
-    /// The file that will replace it: its pages, and those of the journal since it began.
+    /// The rewrite in progress: its checkpoint, its pages, and the journal pages written since it began.
     next: Option<(Checkpoint, Vec<Bytes>, Vec<Bytes>)>,
     pub(super) is_open: bool,
 }
@@ -76,7 +76,7 @@ impl Fleet {
         self.running().into_iter().for_each(|node| self.save(node));
     }
 
-    /// One step of writing a file anew. Returns whether more follow.
+    /// Runs one step of a file rewrite. Returns whether more steps remain.
     pub(super) fn rewrite_a_page(&mut self, node: usize) -> bool {
         self.save(node);
         let (file, state) = (&mut self.files[node], &self.world.nodes[node]);
@@ -97,7 +97,7 @@ impl Fleet {
         while self.rewrite_a_page(node) {}
     }
 
-    /// The node ends, with what it has not saved.
+    /// Crashes a node, which loses its unpersisted writes.
     pub(super) fn crash(&mut self, node: usize) {
         self.down(node);
         (self.files[node].is_open, self.files[node].next) = (false, None);
@@ -119,7 +119,7 @@ impl Fleet {
         }
     }
 
-    /// The node reads its file, and meets no other yet.
+    /// Restores a node from its file, without connecting it to peers.
     pub(super) fn restore(&mut self, node: usize) {
         let me = member(node, self.members[node].incarnation.0 + 1);
         let mut restore = Restore::new(me.node.clone(), self.nodes[node].limits.clone(), self.now, me.origin().0);
@@ -150,7 +150,7 @@ impl Fleet {
         assert!(self.nodes[node].ready().is_some());
     }
 
-    /// The node says goodbye and returns, and all forget its former origin.
+    /// Restarts a node gracefully and runs until all nodes have forgotten its former origin.
     pub(super) fn deploy(&mut self, node: usize) {
         self.leave(node);
         self.start(node);

@@ -1,4 +1,4 @@
-//! Nodes with files.
+//! Tests of nodes that persist their data to a file.
 
 mod fleet;
 mod majority;

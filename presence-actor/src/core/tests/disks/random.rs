@@ -11,9 +11,9 @@ const NODES: usize = 3;
 #[derive(Debug, Clone)]
 enum Step {
     Usual(convergence::Step),
-    /// Counts, adds a member, and saves.
+    /// Increments the counters, adds a member, and persists.
     Count(usize),
-    /// Deletes another counter, which counts along.
+    /// Deletes the second counter, which is incremented together with the first.
     Reset(usize),
     Rewrite(usize, usize),
     Crash(usize),
@@ -74,7 +74,7 @@ fn play(oplog_bytes: usize, steps: &[Step]) {
                 fleet.meet(node);
                 shown[node] = 0;
             }
-            // A goodbye hands all data over.
+            // A graceful leave hands all data over.
             Step::Leave(node) if running.len() == NODES => {
                 heal(&mut fleet);
                 fleet.settle();
@@ -88,7 +88,7 @@ fn play(oplog_bytes: usize, steps: &[Step]) {
         for (node, shown) in shown.iter_mut().enumerate() {
             let least = if fleet.files[node].is_open { *shown } else { 0 };
             *shown = sum(&fleet, node);
-            assert!((least..=counted).contains(shown), "n{node} shows {shown} after {least}, of {counted}");
+            assert!((least..=counted).contains(shown), "n{node} reads {shown} after {least}, of {counted}");
         }
     }
     heal(&mut fleet);
@@ -103,7 +103,7 @@ proptest! {
     #![proptest_config(cases())]
 
     #[test]
-    fn nodes_hold_the_same_rows_in_the_end_and_each_saved_step_counts_once(
+    fn nodes_converge_and_each_persisted_increment_counts_once(
         oplog_bytes in prop_oneof![Just(0), Just(1 << 20)],
         steps in prop::collection::vec(step(), 1..300),
     ) {

@@ -1,4 +1,5 @@
-//! Restarts do not add up: origins leave the vector with their rows still there, and rows are folded.
+//! State does not grow with restarts: origins leave the version vector while their entries remain, and counter
+//! contributions are folded.
 
 use super::fleet::Fleet;
 use crate::core::tests::world::member;
@@ -18,9 +19,9 @@ fn foldable(limits: &Limits) -> Fleet {
 }
 
 #[test]
-fn a_thousand_restarts_leave_vectors_counters_and_files_about_as_large() {
+fn a_thousand_restarts_keep_vectors_counters_and_files_small() {
     let mut fleet = Fleet::with(3, &Limits::default(), Portions::default());
-    // This origin lives on, and its row is the earliest.
+    // This origin is never restarted, and its entry is the oldest.
     fleet.incrby(2, "total", 1);
     let mut sizes = Vec::new();
     for life in 0..1000 {
@@ -40,9 +41,9 @@ fn a_thousand_restarts_leave_vectors_counters_and_files_about_as_large() {
     for node in 0..3 {
         let rows = ["total", "scores", "players"].map(|key| fleet.rows(node, key));
         let origins = fleet.nodes[node].stats().origins;
-        assert!(rows.iter().all(|rows| *rows <= 5) && origins <= 6, "{rows:?} rows, {origins} origins");
+        assert!(rows.iter().all(|rows| *rows <= 5) && origins <= 6, "{rows:?} entries, {origins} origins");
     }
-    assert!(sizes[999] - sizes[9] < 990 * 48, "each life has left its key and its number: {} bytes", sizes[999]);
+    assert!(sizes[999] - sizes[9] < 990 * 48, "a restart adds only a key and a number: {} bytes", sizes[999]);
     let joiner = fleet.add(member(3, 1), Limits::default());
     fleet.rounds(5);
     assert_eq!(fleet.nodes[joiner].digest(), fleet.nodes[0].digest());
@@ -63,7 +64,7 @@ fn a_fold_changes_the_outcome_of_no_concurrent_command() {
             let mut fleet = foldable(&Limits { oplog_bytes, ..Limits::default() });
             fleet.isolate(0);
             assert_eq!(fleet.incrby(0, "k", 1000), 1111);
-            assert_eq!(fleet.rows(0, "k"), 2, "one row is new, and two have become one");
+            assert_eq!(fleet.rows(0, "k"), 2, "one entry is new, and two were folded into one");
             command(&mut fleet);
             fleet.rounds(3);
             fleet.link(0, 1);
@@ -76,7 +77,7 @@ fn a_fold_changes_the_outcome_of_no_concurrent_command() {
 }
 
 #[test]
-fn a_fold_leaves_a_value_and_a_deadline_of_a_dormant_origin() {
+fn a_fold_keeps_the_value_and_deadline_of_a_dormant_origin() {
     let mut fleet = Fleet::new(1);
     let now = fleet.now;
     fleet.set(0, "set", "50");
@@ -92,7 +93,7 @@ fn a_fold_leaves_a_value_and_a_deadline_of_a_dormant_origin() {
 }
 
 #[test]
-fn nodes_that_take_turns_alone_count_nothing_twice_though_they_write_each_other_off() {
+fn nodes_that_run_alone_in_turn_count_nothing_twice_even_after_forget() {
     for writes_off in [false, true] {
         let mut fleet = foldable(&Limits::default());
         (0..3).for_each(|node| fleet.leave(node));
@@ -114,7 +115,7 @@ fn nodes_that_take_turns_alone_count_nothing_twice_though_they_write_each_other_
 }
 
 #[test]
-fn a_contribution_that_was_reset_while_it_grew_takes_no_fold() {
+fn a_contribution_that_was_reset_concurrently_is_not_a_fold_target() {
     let mut fleet = Fleet::new(3);
     fleet.incrby(0, "k", 5);
     fleet.flush();
@@ -136,7 +137,7 @@ fn a_contribution_that_was_reset_while_it_grew_takes_no_fold() {
 }
 
 #[test]
-fn lives_of_a_single_node_do_not_add_up_however_short_they_are() {
+fn short_incarnations_of_a_single_node_do_not_accumulate() {
     let mut fleet = Fleet::new(1);
     for life in 1..=50 {
         assert_eq!(fleet.incrby(0, "k", 1), life);

@@ -1,4 +1,4 @@
-//! A file returns: it brings what only it has, and nothing that was removed.
+//! A node rejoins from its file: it contributes the writes that only it has, and resurrects nothing that was removed.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ fn absent(fleet: &Fleet, node: usize) -> Vec<String> {
 }
 
 #[test]
-fn shared_rows_return_and_owned_ones_only_while_their_owner_lives() {
+fn shared_entries_are_restored_and_owned_ones_only_while_their_owner_runs() {
     let mut fleet = Fleet::new(2);
     fleet.sadd(0, "k", "shared");
     fleet.sadd_as(Owner::NODE, 0, "k", "of n0");
@@ -32,7 +32,7 @@ fn shared_rows_return_and_owned_ones_only_while_their_owner_lives() {
 }
 
 #[test]
-fn an_old_file_yields_to_removals_of_forgotten_origins_whichever_node_starts_first() {
+fn removals_by_forgotten_origins_apply_to_an_old_file_in_any_start_order() {
     for order in [[0, 1], [1, 0]] {
         let mut fleet = Fleet::new(2);
         fleet.sadd(0, "k", "removed");
@@ -54,7 +54,7 @@ fn an_old_file_yields_to_removals_of_forgotten_origins_whichever_node_starts_fir
 }
 
 #[test]
-fn a_file_that_lacks_nothing_but_a_forgotten_origin_is_told_so() {
+fn a_file_that_lacks_only_a_forgotten_origin_is_brought_up_to_date() {
     let mut fleet = Fleet::new(2);
     fleet.set(0, "k", "v");
     fleet.leave(1);
@@ -76,7 +76,7 @@ fn a_file_that_lacks_nothing_but_a_forgotten_origin_is_told_so() {
 }
 
 #[test]
-fn a_counter_that_was_deleted_meanwhile_keeps_only_the_steps_that_the_file_alone_had() {
+fn a_counter_deleted_meanwhile_keeps_only_unreplicated_increments() {
     let mut fleet = Fleet::new(2);
     fleet.incrby(0, "k", 5);
     fleet.flush();
@@ -148,7 +148,7 @@ fn an_old_deadline_removes_no_key_that_was_given_a_later_one() {
 }
 
 #[test]
-fn nodes_that_leave_together_wait_for_each_others_files_until_one_is_written_off() {
+fn nodes_that_leave_together_wait_for_each_other_until_one_is_forgotten() {
     let mut fleet = Fleet::new(3);
     fleet.leave(2);
     fleet.nodes[1].close();
@@ -162,7 +162,7 @@ fn nodes_that_leave_together_wait_for_each_others_files_until_one_is_written_off
 }
 
 #[test]
-fn the_only_file_of_a_fleet_brings_nothing_back_after_it_was_written_off() {
+fn the_only_file_of_a_cluster_resurrects_nothing_after_forget() {
     let mut fleet = Fleet::new(2);
     fleet.set(0, "k", "v");
     fleet.leave(1);
@@ -174,13 +174,13 @@ fn the_only_file_of_a_fleet_brings_nothing_back_after_it_was_written_off() {
     fleet.nodes[1].forget_node(&name).unwrap();
     fleet.del(1, "k");
     fleet.rounds(FORGETTING_ROUNDS);
-    assert!(fleet.nodes[1].is_lasting(), "so joiners take a snapshot, with the numbers of forgotten origins");
+    assert!(fleet.nodes[1].is_lasting(), "so joiners load a snapshot that lists forgotten origins");
     fleet.start(0);
     assert_eq!(fleet.everywhere("k"), None);
 }
 
 #[test]
-fn half_a_snapshot_at_the_end_of_a_file_does_not_join_the_next() {
+fn a_partial_snapshot_at_the_end_of_a_file_is_not_merged_with_the_next() {
     let mut fleet = Fleet::new(2);
     fleet.leave(0);
     fleet.fill(1, "k", 10);
@@ -208,7 +208,7 @@ fn a_disk_that_hangs_does_not_fill_the_memory() {
 }
 
 #[test]
-fn a_node_with_a_broken_disk_takes_over_from_no_leaver() {
+fn a_node_with_a_broken_disk_does_not_take_over_a_leavers_data() {
     let mut fleet = Fleet::new(2);
     fleet.rounds(FORGETTING_ROUNDS);
     fleet.crash(1);

@@ -1,9 +1,8 @@
-//! Blocked pops: whoever takes what they were offered, wherever their homes go, they neither miss an element nor lose
-//! one.
+//! Blocking pops neither miss nor lose an element when an offer is taken or a home changes.
 //!
-//! A home offers an element to who has waited longest, and the caller comes for it with a call of its own. Between the
-//! two anything can happen: the element is taken, the home changes, the caller goes away. The waiter must keep its
-//! place or be gone for good.
+//! A home offers an element to the longest waiter, which then claims it with a separate call. In between, the element
+//! may be taken, the home may change, or the caller may cancel. The waiter must either keep its position in the queue
+//! or be removed completely.
 
 use std::time::Duration;
 
@@ -18,7 +17,7 @@ use crate::wire::Frame;
 
 /// The element was handed to the future, and the future was dropped before the caller polled it again.
 #[tokio::test]
-async fn an_element_that_lies_ready_for_a_dropped_pop_goes_back() {
+async fn an_element_delivered_to_a_dropped_pop_is_requeued() {
     let presence = LocalPresence::new();
     {
         let mut blocked = Box::pin(presence.blpop(["q"], Duration::ZERO));
@@ -28,7 +27,7 @@ async fn an_element_that_lies_ready_for_a_dropped_pop_goes_back() {
     assert_eq!(presence.llen("q").await.unwrap(), 1, "the element is lost");
 }
 
-/// A waiter whose offer was taken by another caller returns to its place in the line, also for elements that came to
+/// A waiter whose offer was taken by another caller regains its queue position, also for elements that were pushed to
 /// its other lists meanwhile.
 #[test]
 fn a_blocked_pop_whose_offer_was_taken_is_offered_the_other_list() {
@@ -47,12 +46,12 @@ fn a_blocked_pop_whose_offer_was_taken_is_offered_the_other_list() {
     world.rest();
     let got = wait.try_recv().unwrap();
     let left = world.elements(1, &names[1]);
-    assert_eq!(got, Some(Ok(Some((key(&names[1]), key("b"))))), "it hangs beside {left:?}");
+    assert_eq!(got, Some(Ok(Some((key(&names[1]), key("b"))))), "blocked despite {left:?}");
 }
 
-/// A home must not keep an element for a waiter that has gone to claim another: all waiters behind it would hang too.
+/// A home must not reserve an element for a waiter that is claiming another, or all waiters behind it would hang.
 #[test]
-fn who_waits_behind_a_blocked_pop_whose_offer_was_taken_does_not_hang() {
+fn a_waiter_behind_one_whose_offer_was_taken_does_not_hang() {
     let mut world = World::new(2);
     let names = keys_where(2, |key| world.home(0, key) == 0);
     world.until_serving(0, &[0, 1]);
@@ -66,7 +65,7 @@ fn who_waits_behind_a_blocked_pop_whose_offer_was_taken_does_not_hang() {
     world.push(0, &names[1], &["b"]);
     world.rest();
     let left = world.elements(1, &names[1]);
-    assert!(behind.try_recv().unwrap().is_some() || left.is_empty(), "both hang beside {left:?}");
+    assert!(behind.try_recv().unwrap().is_some() || left.is_empty(), "both are blocked although the list has {left:?}");
 }
 
 /// The caller already waits at the new home for another key, and must still name the key that moved there.
@@ -82,12 +81,12 @@ fn a_key_that_moves_to_the_home_of_another_key_is_waited_for_there() {
     world.push(2, &moves, &["a"]);
     world.rounds_of(&[1, 2], 30);
     let left = world.elements(1, &moves);
-    assert_eq!(wait.try_recv().unwrap(), Some(Ok(Some((key(&moves), key("a"))))), "it hangs beside {left:?}");
+    assert_eq!(wait.try_recv().unwrap(), Some(Ok(Some((key(&moves), key("a"))))), "blocked despite {left:?}");
 }
 
-/// A caller that took the word of a former home for a registration would wait nowhere.
+/// A caller that treated a former home's reply as a registration would not be registered anywhere.
 #[test]
-fn a_late_word_of_a_former_home_is_not_taken_for_a_registration() {
+fn a_late_reply_from_a_former_home_is_not_a_registration() {
     let mut world = World::new(3);
     let name = world.key_of(1);
     let mut wait = world.wait(0, &[&name]).1;
@@ -100,30 +99,29 @@ fn a_late_word_of_a_former_home_is_not_taken_for_a_registration() {
     world.push(2, &name, &["a"]);
     world.rest();
     let left = world.elements(1, &name);
-    assert_eq!(wait.try_recv().unwrap(), Some(Ok(Some((key(&name), key("a"))))), "it hangs beside {left:?}");
+    assert_eq!(wait.try_recv().unwrap(), Some(Ok(Some((key(&name), key("a"))))), "blocked despite {left:?}");
 }
 
-/// A home that is its own caller refuses its own claim as too busy. It must not offer and refuse the element again and
-/// again.
+/// An overloaded home rejects its own claim. It must not offer and reject the element in an endless loop.
 #[test]
-fn settling_ends_where_the_home_has_no_room_for_its_own_claim() {
+fn settle_terminates_when_the_home_has_no_room_for_its_own_claim() {
     let mut world = World::new(2);
     let name = world.key_of(0);
     world.settle();
     let caller = world.origin(1);
-    // It does not serve: nothing comes from 1 but questions.
+    // The home has no lease: node 1 sends only requests.
     for number in 1..=MAX_PARKED_COMMANDS as u64 {
         world.nodes[0].park_for_test(caller, number, pop(&name));
     }
     let now = world.now;
     let (_, mut outcome) = world.nodes[0].begin_wait(End::Left, &[name.as_bytes()], now).unwrap();
     world.nodes[0].replica.push(crate::Owner::SHARED, End::Right, name.as_bytes(), &[b"a"], now).unwrap();
-    world.settle_calls(0); // returns
+    world.settle_calls(0); // must terminate
     assert_eq!(outcome.try_recv().unwrap(), None, "it waits for room");
     assert_eq!(world.elements(0, &name), ["a"]);
 }
 
-/// What a node waited for at itself under its former origin must leave the lines.
+/// Waiters that a node registered with itself under its former origin must be removed from the queues.
 #[test]
 fn a_reincarnated_node_leaves_no_waiter_behind() {
     let mut world = World::new(2);
@@ -141,10 +139,10 @@ fn a_reincarnated_node_leaves_no_waiter_behind() {
     world.assert_at_rest();
 }
 
-/// A claim may be asked for twice, be answered once in vain, and be carried out the second time. It must not cost the
-/// blocked pop the place in the line that it has taken anew meanwhile.
+/// A claim may be sent twice, fail the first time and be executed the second. That must not remove the waiter, which
+/// has rejoined the queue meanwhile.
 #[test]
-fn a_claim_of_before_does_not_end_a_wait_that_nothing_was_offered_to() {
+fn a_stale_claim_does_not_end_a_wait_that_has_no_offer() {
     let mut world = World::new(3);
     let name = world.key_of(0);
     world.until_serving(0, &[0, 1, 2]);
@@ -157,8 +155,8 @@ fn a_claim_of_before_does_not_end_a_wait_that_nothing_was_offered_to() {
     world.hear_falsely(1, 0, &Frame::Ask { number: 77, command, after: 0, confirm: false });
     assert!(world.elements(0, &name).is_empty(), "taken for 1, which does not wait for it any more");
     world.settle();
-    assert!(matches!(first.try_recv(), Ok(Some(Ok(Some(_))))), "it went back");
+    assert!(matches!(first.try_recv(), Ok(Some(Ok(Some(_))))), "the element was requeued");
     world.push(0, &name, &["b"]);
     world.settle();
-    assert!(matches!(second.try_recv(), Ok(Some(Ok(Some(_))))), "it waits beside {:?}", world.elements(0, &name));
+    assert!(matches!(second.try_recv(), Ok(Some(Ok(Some(_))))), "blocked despite {:?}", world.elements(0, &name));
 }

@@ -150,7 +150,7 @@ fn a_new_home_passes_on_what_was_written_under_its_predecessor() {
     world.lose(HOME, GoneReason::Left, &ALL[1..]);
     world.pass(2_000);
     for _ in 0..10 {
-        // Promises to the former home run out, and no anti-entropy reaches the next holder.
+        // Grants to the former home expire, and no anti-entropy reaches the next holder.
         world.gossip_unheard(&ALL[1..]);
         world.take_sent(OTHER_HOME, NEXT);
         world.take_sent(NEXT, OTHER_HOME);
@@ -224,7 +224,7 @@ fn a_caller_of_many_homes_writes_a_fence_instead_of_naming_them_all() {
     assert_eq!(world.nodes[0].written(), 1);
 }
 
-/// A counter's epoch is the number of its first step, which a fence moves.
+/// A counter's epoch is the sequence number of its first increment, which a fence shifts.
 #[test]
 fn a_counter_that_begins_behind_a_fence_converges() {
     for owner in [crate::Owner::SHARED, crate::Owner::NODE] {

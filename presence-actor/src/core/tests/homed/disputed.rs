@@ -1,5 +1,5 @@
-//! Elements that two homes have popped, the second because it had not heard of the first: one caller is given it, or it
-//! goes back once.
+//! Elements popped by two homes, the second of which had not received the first pop. Such an element is delivered to
+//! one caller or requeued once.
 
 use headcount_cluster::GoneReason;
 
@@ -14,8 +14,8 @@ const ALL: [usize; 5] = [0, 1, 2, 3, 4];
 /// All but the first home.
 const OTHERS: [usize; 4] = [1, 2, 3, 4];
 
-/// The homes of a list of one element, 0 and then 4, have popped it, each for a call that nobody waits for any more,
-/// and nobody else has heard of either pop.
+/// Two successive homes, 0 and 4, have popped a list's only element, each for an abandoned call. Neither pop has been
+/// replicated.
 struct Disputed {
     world: World,
     name: String,
@@ -39,7 +39,7 @@ impl Disputed {
         Self { world, name }
     }
 
-    /// All are together again for long enough.
+    /// Reconnects all nodes and waits until they converge.
     fn rest(&mut self) {
         bring_together(&mut self.world, &ALL);
         (0..3).for_each(|_| self.world.rest());
@@ -52,7 +52,7 @@ impl Disputed {
     }
 }
 
-/// The first home of a list, 0, pops its first element for a call, and nobody else has heard of that.
+/// The list's first home, node 0, pops the first element for a call. The pop is not replicated yet.
 fn popped_unheard(caller: usize, elements: &[&str]) -> (World, String, Call) {
     let mut world = with_majority(5);
     let name = key_where(|key| world.home(0, key) == 0 && world.home_among(&OTHERS, key) == 4);
@@ -67,7 +67,7 @@ fn popped_unheard(caller: usize, elements: &[&str]) -> (World, String, Call) {
     (world, name, call)
 }
 
-/// All of these that are apart meet.
+/// Connects every unlinked pair of these nodes.
 fn bring_together(world: &mut World, nodes: &[usize]) {
     for (one, other) in world.pairs() {
         let are_apart = one < other && !world.is_linked(one, other);
@@ -77,7 +77,7 @@ fn bring_together(world: &mut World, nodes: &[usize]) {
     }
 }
 
-/// The first home is back among the others for long enough.
+/// Reconnects the first home and lets the cluster settle.
 fn bring_back(world: &mut World) {
     for node in OTHERS {
         world.introduce(0, node);
@@ -92,14 +92,14 @@ fn by_origin(world: &World) -> Vec<usize> {
     nodes
 }
 
-/// A node serves as a home of these.
+/// Makes `home` serve in a view of these nodes.
 fn let_serve(world: &mut World, home: usize, nodes: &[usize]) {
     let mut call = world.call(home, count(&key_where(|key| world.home_among(nodes, key) == home)));
     world.talk(nodes);
     assert!(call.outcome().is_some(), "the next home serves");
 }
 
-/// Gossip rounds of some nodes that hear each other and nobody else.
+/// Runs gossip rounds in which these nodes exchange frames only with each other.
 fn rounds_among(world: &mut World, nodes: &[usize]) {
     for _ in 0..20 {
         world.now = world.now.plus_ms(ROUND_MS);
@@ -108,7 +108,7 @@ fn rounds_among(world: &mut World, nodes: &[usize]) {
     }
 }
 
-/// The same, while what one of them asks of another is held back and returned.
+/// Runs such rounds, but holds back and returns the requests from one node to another.
 fn rounds_among_but_questions(world: &mut World, nodes: &[usize], (from, to): (usize, usize)) -> Vec<Sent> {
     let mut asked = Vec::new();
     for _ in 0..20 {
@@ -124,7 +124,7 @@ fn rounds_among_but_questions(world: &mut World, nodes: &[usize], (from, to): (u
     asked
 }
 
-/// The others hold the silent first home for Down, and the next serves. The links stand.
+/// The other nodes mark the first home Down, and the next home serves. The links stay up.
 fn let_next_home_serve(world: &mut World) {
     for node in OTHERS {
         world.believe(node, 0, false);
@@ -133,9 +133,9 @@ fn let_next_home_serve(world: &mut World) {
     let_serve(world, 4, &OTHERS);
 }
 
-/// Each caller sees that the other home has popped the element too. One of them must put it back all the same.
+/// Each caller sees that the other home has popped the element too. One of them must still requeue it.
 #[test]
-fn an_element_that_neither_caller_was_given_goes_back_once() {
+fn an_element_delivered_to_neither_caller_is_requeued_once() {
     for callers in [[1, 3], [3, 1], [1, 1], [0, 4], [4, 4]] {
         let mut disputed = Disputed::between(callers);
         disputed.rest();
@@ -143,15 +143,14 @@ fn an_element_that_neither_caller_was_given_goes_back_once() {
     }
 }
 
-/// It is not enough that more than half of the nodes have the pop: the next home may not have heard of it, and give the
-/// element to another caller.
+/// It is not enough that a majority has the pop: the next home may lack it, and deliver the element to another caller.
 #[test]
-fn an_element_of_a_lapsed_pop_does_not_go_back_while_a_home_may_still_give_it() {
+fn a_lapsed_pop_is_not_requeued_while_a_home_may_still_deliver_the_element() {
     let (mut world, name, call) = popped_unheard(1, &["a"]);
     let late = [1, 2].map(|node| world.take_sent(0, node));
     world.give_up(1, call);
     let_next_home_serve(&mut world);
-    // Half of the others hear of the pop, and nothing of them reaches the next home for a moment.
+    // Half of the others receive the pop, and for a moment their frames do not reach the next home.
     late.iter().flatten().for_each(|sent| world.hand(sent));
     for _ in 0..8 {
         world.gossip_unheard(&[1, 2]);
@@ -166,15 +165,15 @@ fn an_element_of_a_lapsed_pop_does_not_go_back_while_a_home_may_still_give_it() 
     world.assert_at_rest();
 }
 
-/// A node that only the caller holds for Down may be the next home of the others, and may not have heard of the pop
-/// yet. So the caller waits for it too.
+/// A node that only the caller considers Down may be the others' next home, and may not have received the pop yet. So
+/// the caller waits for it too.
 #[test]
-fn an_element_does_not_go_back_while_a_home_that_only_its_caller_holds_for_down_may_give_it() {
+fn requeueing_waits_for_a_home_that_only_the_caller_considers_down() {
     let (mut world, name, call) = popped_unheard(1, &["a"]);
     let late = [1, 2, 3].map(|node| world.take_sent(0, node));
     world.give_up(1, call);
     let_next_home_serve(&mut world);
-    // All hear of the pop but the next home, which the caller's node takes for Down.
+    // All receive the pop except the next home, which the caller considers Down.
     world.believe(1, 4, false);
     late.iter().flatten().for_each(|sent| world.hand(sent));
     for _ in 0..8 {
@@ -190,9 +189,9 @@ fn an_element_does_not_go_back_while_a_home_that_only_its_caller_holds_for_down_
     world.assert_at_rest();
 }
 
-/// Whoever has died may have been given it first.
+/// The dead caller may have received the element before it died.
 #[test]
-fn an_element_does_not_go_back_when_the_other_caller_is_gone() {
+fn an_element_is_not_requeued_when_the_other_caller_is_gone() {
     for dead in [1, 3] {
         let mut disputed = Disputed::between([1, 3]);
         let others: Vec<usize> = ALL.into_iter().filter(|node| *node != dead).collect();
@@ -208,9 +207,9 @@ fn an_element_does_not_go_back_when_the_other_caller_is_gone() {
 
 /// Calls are counted per caller, so another caller's call may have the same number.
 #[test]
-fn the_word_about_another_callers_call_of_the_same_number_ends_no_doubt() {
+fn a_report_about_another_callers_call_with_the_same_number_resolves_nothing() {
     let (mut world, name, mine) = popped_unheard(3, &["a", "b"]);
-    assert_eq!(by_origin(&world)[0], 3, "any call but the least leaves the element before the word comes");
+    assert_eq!(by_origin(&world)[0], 3, "any call but the lowest yields the element before the report arrives");
     let late = world.take_sent(0, 3);
     for node in [1, 2, 4] {
         drop(world.take_sent(0, node));
@@ -218,7 +217,7 @@ fn the_word_about_another_callers_call_of_the_same_number_ends_no_doubt() {
     for node in OTHERS {
         world.believe(node, 0, false);
     }
-    // What 3 asks the next home arrives later.
+    // Node 3's request to the next home is delayed.
     let asked = rounds_among_but_questions(&mut world, &OTHERS, (3, 4));
     let_serve(&mut world, 4, &OTHERS);
     let mut other = world.call(1, pop(&name));
@@ -239,8 +238,8 @@ fn the_word_about_another_callers_call_of_the_same_number_ends_no_doubt() {
     assert_eq!(world.elements(0, &name), ["b"], "a was given to 1");
 }
 
-/// The home of a list pops its one element for itself and gives up, cut off; the next home pops it for 3, which is
-/// given it.
+/// An isolated home pops a list's only element for itself and abandons the call. The next home pops the element for
+/// node 3, which receives it.
 fn popped_unheard_and_given_to_another() -> (World, String) {
     let (mut world, name, first) = popped_unheard(0, &["a"]);
     world.isolate(0);
@@ -256,9 +255,9 @@ fn popped_unheard_and_given_to_another() -> (World, String) {
     (world, name)
 }
 
-/// The record of a pop goes when its caller has applied the pop, so a snapshot does not tell of it.
+/// The record of a pop is dropped once its caller has applied the pop, so a snapshot does not include it.
 #[test]
-fn an_element_does_not_go_back_when_a_snapshot_does_not_tell_who_was_given_it() {
+fn an_element_is_not_requeued_when_a_snapshot_omits_its_recipient() {
     let (mut world, name) = popped_unheard_and_given_to_another();
     for node in OTHERS {
         world.forget_history(node);
@@ -269,9 +268,9 @@ fn an_element_does_not_go_back_when_a_snapshot_does_not_tell_who_was_given_it() 
     world.assert_at_rest();
 }
 
-/// The same of a node that was given up meanwhile.
+/// The same, when the returning node has timed out meanwhile.
 #[test]
-fn an_element_does_not_go_back_when_who_comes_back_was_given_up_meanwhile() {
+fn an_element_is_not_requeued_by_a_node_that_returns_after_a_timeout() {
     let (mut world, name) = popped_unheard_and_given_to_another();
     for node in OTHERS {
         world.gone_at(node, 0);
@@ -283,9 +282,9 @@ fn an_element_does_not_go_back_when_who_comes_back_was_given_up_meanwhile() {
     world.assert_at_rest();
 }
 
-/// The news that a peer has applied the pop may overtake the news of what that peer did before.
+/// A peer's confirmation of the pop may overtake that peer's own earlier operations.
 #[test]
-fn who_has_applied_a_pop_may_have_popped_the_element_before() {
+fn a_peer_that_confirms_a_pop_may_have_popped_the_element_earlier() {
     let (mut world, name, call) = popped_unheard(0, &["a"]);
     let late = OTHERS.map(|node| world.take_sent(0, node));
     world.give_up(0, call);
@@ -307,9 +306,9 @@ fn who_has_applied_a_pop_may_have_popped_the_element_before() {
     assert!(world.elements(0, &name).is_empty(), "it was given to 3");
 }
 
-/// Once the node has left, nobody can ask it any more what it makes of the element.
+/// Once the node has left, it can no longer be asked about the element.
 #[test]
-fn who_leaves_says_first_that_it_leaves_an_element_to_others() {
+fn a_leaving_node_first_reports_that_it_yields_the_element() {
     for (leaver, other) in [(1, 3), (3, 1)] {
         for callers in [[1, 3], [3, 1]] {
             let mut disputed = Disputed::between(callers);
@@ -328,26 +327,26 @@ fn who_leaves_says_first_that_it_leaves_an_element_to_others() {
                     is_there = false;
                     world.lose(leaver, GoneReason::Left, &stay);
                 }
-                // Who stays asks last.
+                // The remaining caller asks last.
                 world.gossip(other);
                 world.flush();
             }
-            assert!(!is_there, "it does not get away");
+            assert!(!is_there, "the node never finishes leaving");
             assert_eq!(disputed.left(), ["a"], "{callers:?}, and {leaver} has left");
         }
     }
 }
 
-/// A caller that took the other for Gone, because it has not met it yet, would leave the element to it. The other does
-/// the same, and the element is lost.
+/// A caller that treated the other as Gone, because it has not met it yet, would yield the element to it. The other
+/// does the same, and the element is lost.
 #[test]
-fn a_caller_that_was_never_met_is_not_taken_for_gone() {
+fn a_caller_that_was_never_met_is_not_treated_as_gone() {
     let mut world = with_majority(5);
     let order = by_origin(&world);
     let (x, h2) = (order[0], order[1]);
     let others: Vec<usize> = (0..5).filter(|n| *n != x).collect();
     let with_new: Vec<usize> = others.iter().copied().chain([5]).collect();
-    // Its call is not the least.
+    // Its call is not the lowest.
     let mut lives = (1..).map(|incarnation| member(5, incarnation));
     let new_member = lives.find(|new| new.origin() > world.origin(x)).unwrap();
     let names: Vec<_> = with_new
@@ -389,10 +388,10 @@ fn a_caller_that_was_never_met_is_not_taken_for_gone() {
     assert_eq!(world.elements(0, &name), ["a"], "neither was given it");
 }
 
-/// If the order of their first pops decided, each of the two calls could leave the element to the other. This test
-/// passes by that order too.
+/// If the order of their first pops decided, each of the two calls could yield the element to the other. This test does
+/// not detect that: it would also pass under that rule.
 #[test]
-fn of_three_pops_for_two_calls_the_element_goes_back() {
+fn an_element_popped_three_times_for_two_calls_is_requeued() {
     let mut world = with_majority(5);
     let order = by_origin(&world);
     let (h1, h3, h5, c1, c2) = (order[0], order[1], order[2], order[3], order[4]);
@@ -415,7 +414,7 @@ fn of_three_pops_for_two_calls_the_element_goes_back() {
     world.rounds_of(&second, 20);
     world.until_serving(h3, &second);
     let call2 = world.call(c2, pop(&name));
-    // Nobody hears what it writes.
+    // Its operations are dropped.
     for _ in 0..200 {
         if world.elements(h3, &name).is_empty() {
             break;
@@ -440,13 +439,13 @@ fn of_three_pops_for_two_calls_the_element_goes_back() {
     assert_eq!(world.elements(h5, &name), ["a"]);
     world.hand(&asked[0]);
     assert!(world.elements(h5, &name).is_empty(), "taken a third time");
-    world.believe(h5, c2, false); // its agreement ends before it confirms
+    world.believe(h5, c2, false); // its lease ends before it confirms
     world.hand_over(h5, c1);
     world.give_up(c1, call1);
     world.believe(h5, c2, true);
     world.rounds_of(&third, 10);
     assert!(world.elements(c2, &name).is_empty());
-    // The first home is back and is heard by one caller; then the second, by both.
+    // The first home reconnects to one caller, then the second home to both.
     world.introduce(h1, c2);
     world.flush();
     world.introduce(h3, c1);
@@ -458,10 +457,10 @@ fn of_three_pops_for_two_calls_the_element_goes_back() {
     assert_eq!(world.elements(0, &name), ["a"], "neither was given it");
 }
 
-/// A node that has said who popped an element may hear afterwards of another pop, by a home that died before it could
-/// say anything itself.
+/// After a node has reported who popped an element, it may receive another pop from a home that died before it could
+/// report anything itself.
 #[test]
-fn what_a_node_has_said_is_old_when_somebody_dies() {
+fn reports_about_a_pop_become_stale_when_a_node_dies() {
     let mut world = with_majority(5);
     let others = [0, 2, 3, 4];
     let name = key_where(|key| world.home(0, key) == 1 && world.home_among(&others, key) == 2);
@@ -503,9 +502,9 @@ fn what_a_node_has_said_is_old_when_somebody_dies() {
     assert!(world.elements(0, &name).is_empty(), "it was given to 2");
 }
 
-/// The only other node popped the element itself, and has heard of a later pop since. So it is asked too.
+/// The only other node popped the element itself, and has since received a later pop. So it is asked too.
 #[test]
-fn who_popped_it_himself_may_know_of_a_later_pop() {
+fn the_home_that_popped_first_may_know_of_a_later_pop() {
     let mut world = with_majority(3);
     let name = key_where(|key| world.home(0, key) == 1 && world.home_among(&[0, 2], key) == 2);
     world.push(0, &name, &["a"]);
@@ -530,7 +529,7 @@ fn who_popped_it_himself_may_know_of_a_later_pop() {
         world.hand(sent);
     }
     assert_eq!(world.nodes[0].elements_in_doubt().len(), 1);
-    // 2 dies before 0 has heard of its pop.
+    // Node 2 dies before node 0 has received its pop.
     world.lose(2, GoneReason::GraceOver, &[0, 1]);
     (0..2).for_each(|node| world.settle_calls(node));
     world.believe(0, 1, true);
@@ -538,10 +537,10 @@ fn who_popped_it_himself_may_know_of_a_later_pop() {
     assert!(world.elements(0, &name).is_empty(), "it was given to 2");
 }
 
-/// While a node leaves the element for one of its calls, it must not say that it was given it by the other. The caller
-/// that is to put the element back would leave it.
+/// While a node yields the element for one of its calls, it must not report that the other call received it. The caller
+/// that should requeue the element would not do so.
 #[test]
-fn who_leaves_an_element_for_two_calls_was_given_it_by_neither() {
+fn a_node_that_yields_for_two_calls_reports_neither_as_delivered() {
     let order: Vec<usize> = by_origin(&with_majority(5)).into_iter().filter(|node| [1, 2, 3].contains(node)).collect();
     let (least, caller) = (order[0], order[2]);
     let (mut world, name, first) = popped_unheard(caller, &["a"]);
@@ -560,7 +559,7 @@ fn who_leaves_an_element_for_two_calls_was_given_it_by_neither() {
     let by = world.origin(least);
     let takes = vec![Take { dot: Dot { origin: by, seq: 1_000 }, call: (by, 1), fate: None }];
     world.hear_falsely(least, caller, &Frame::Taken { element, takes });
-    assert!(world.nodes[caller].elements_in_doubt().is_empty(), "left to the least");
+    assert!(world.nodes[caller].elements_in_doubt().is_empty(), "yielded to the lowest call");
     let told: Vec<Take> = world.take_sent(caller, least).iter().filter_map(Sent::takes).flatten().collect();
     let own: Vec<Take> = told.into_iter().filter(|take| take.call.0 != by).collect();
     assert!(own.len() >= 2 && own.iter().all(|take| take.fate == Some(Fate::Left)), "{own:?}");
@@ -568,7 +567,7 @@ fn who_leaves_an_element_for_two_calls_was_given_it_by_neither() {
 
 /// It may still pop the element itself.
 #[test]
-fn who_has_not_heard_of_a_pop_does_not_say_who_took_the_element() {
+fn a_node_does_not_report_on_a_pop_before_it_has_received_it() {
     let (mut world, _, call) = popped_unheard(1, &["a"]);
     let [to_caller, late] = [1, 2].map(|node| world.take_sent(0, node));
     for sent in &to_caller {
@@ -591,15 +590,15 @@ fn who_has_not_heard_of_a_pop_does_not_say_who_took_the_element() {
 
 /// A hostile peer names more homes than there are.
 #[test]
-fn takers_that_nobody_could_remember_are_not_remembered() {
+fn the_number_of_recorded_takers_is_bounded() {
     let mut disputed = Disputed::between([0, 4]);
     bring_together(&mut disputed.world, &[0, 2]);
     let [element] = disputed.world.nodes[0].elements_in_doubt()[..] else { panic!("none is in doubt") };
     let take = |n| Take { dot: Dot { origin: Origin(n), seq: 1 }, call: (Origin(n), 1), fate: None };
-    let takes = (1..1_000).map(|n| take(u64::MAX - n)).collect(); // to the least of them it would be left
+    let takes = (1..1_000).map(|n| take(u64::MAX - n)).collect(); // the element would be yielded to the lowest of them
     let origins = disputed.world.nodes[0].stats().origins;
     disputed.world.hear_falsely(2, 0, &Frame::Taken { element, takes });
     assert!(disputed.world.nodes[0].takers_of(element) <= MAX_TAKERS);
-    assert!(disputed.world.nodes[0].stats().origins <= origins + MAX_TAKERS, "nor are those whom they name");
-    assert!(disputed.world.nodes[0].elements_in_doubt().is_empty(), "it is nobody's to put back");
+    assert!(disputed.world.nodes[0].stats().origins <= origins + MAX_TAKERS, "their origins are bounded too");
+    assert!(disputed.world.nodes[0].elements_in_doubt().is_empty(), "this node must not requeue it");
 }

@@ -1,4 +1,4 @@
-//! Edits: carried out once, and never sent to a home that would not understand them.
+//! Atomic edits are executed once, and never sent to a home that does not support them.
 
 use super::*;
 use crate::answers::{Edit, Only};
@@ -12,7 +12,7 @@ fn append(name: &str) -> HomedCommand {
 }
 
 #[test]
-fn a_home_of_an_older_release_is_not_asked_and_the_caller_hears_why() {
+fn an_edit_for_a_home_of_an_older_release_fails_with_a_reason() {
     let mut world = World::new(2);
     world.cut(0, 1);
     world.link_in(LINK_PROTOCOL_WITH_EDITS - 1, 0, 1);
@@ -58,7 +58,7 @@ fn the_next_home_does_not_repeat_an_edit_that_a_live_node_has_seen() {
         world.transmit(0, usize::MAX);
         while world.deliver(0, 2, false) {}
         world.work();
-        assert!(world.nodes[2].written() > before, "{edit:?} is carried out");
+        assert!(world.nodes[2].written() > before, "{edit:?} is executed");
         world.transmit(2, usize::MAX);
         while world.deliver(2, 1, false) {}
         world.isolate(2);
@@ -70,7 +70,7 @@ fn the_next_home_does_not_repeat_an_edit_that_a_live_node_has_seen() {
 }
 
 #[test]
-fn a_trim_and_a_concurrent_push_and_pop_leave_all_nodes_alike() {
+fn a_trim_converges_with_a_concurrent_push_and_pop() {
     let mut world = World::new(3);
     let name = world.key_of(2);
     world.push(0, &name, &["a", "b", "c"]);

@@ -1,4 +1,4 @@
-//! Views that change among nodes that hear each other. No time passes here, so no timer can help.
+//! View changes among connected nodes, through graceful leaves and joins. No time passes, so no timer can help.
 
 use headcount_cluster::GoneReason;
 
@@ -14,7 +14,7 @@ fn shuffle(world: &mut World, order: &[usize]) {
     }
 }
 
-/// Nodes 0 to 2 count each of six keys.
+/// Nodes 0 to 2 each increment six keys.
 fn count_all(world: &mut World) -> Vec<Call> {
     (0..18).map(|call| world.call(call % 3, count(&format!("k{}", call / 3)))).collect()
 }
@@ -23,7 +23,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn a_goodbye_and_a_join_cost_no_call_its_answer_in_any_order_of_frames(
+    fn every_call_succeeds_across_a_leave_and_a_join_in_any_frame_order(
         is_majority: bool,
         orders in prop::array::uniform4(prop::collection::vec(0_usize..400, 0..200)),
     ) {
@@ -50,7 +50,7 @@ proptest! {
 }
 
 #[test]
-fn a_goodbye_that_is_only_reported_releases_no_promise() {
+fn a_leave_reported_by_a_third_node_releases_no_grant() {
     let mut world = World::new(3);
     let name = world.key_of(2);
     world.call(0, count(&name));
@@ -79,7 +79,7 @@ fn a_node_that_leaves_hands_its_keys_over_though_a_joiner_lacks_its_writes() {
 }
 
 #[test]
-fn a_node_that_finishes_its_calls_begins_no_more() {
+fn a_node_that_is_finishing_its_calls_rejects_new_ones() {
     let mut world = World::new(2);
     assert!(world.nodes[1].finish_calls());
     assert_eq!(world.call(1, count("n")).outcome(), Some(Err(Error::Closed)));

@@ -1,8 +1,8 @@
-//! Calls whose caller, home or answer is lost at the worst moment: nothing is applied twice, no element is lost,
-//! nothing stays behind.
+//! Calls whose caller, home or reply is lost at the worst moment: nothing is applied twice, no element is lost, and no
+//! state leaks.
 //!
-//! With a majority required, a command that was carried out is answered only when enough nodes have it. In between the
-//! home may change, the caller may give up, and the link may break: what the caller is told then must be true.
+//! When a majority is required, an executed command is answered only once enough nodes have it. Until then the home may
+//! change, the caller may abandon the call, and the link may break. The result must still be true.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,9 +17,9 @@ use crate::api::Presence;
 use crate::dot::OriginIx;
 use crate::handle::{ClusterPresence, Shared};
 
-/// A home that pops for itself may give up before the pop is confirmed.
+/// A home that pops for itself may abandon the call before the pop is confirmed.
 #[test]
-fn an_element_that_a_home_popped_for_itself_and_gave_up_unconfirmed_goes_back() {
+fn a_homes_own_pop_is_requeued_if_abandoned_before_confirmation() {
     let mut world = with_majority(3);
     let name = world.key_of(0);
     world.push(0, &name, &["a"]);
@@ -33,15 +33,15 @@ fn an_element_that_a_home_popped_for_itself_and_gave_up_unconfirmed_goes_back() 
     assert_eq!(world.elements(0, &name), ["a"], "TryAgain, but the element is lost");
 }
 
-/// A caller that has waited long enough gives its call up, and lets go of it next, which gives it up again.
+/// A caller abandons its call on timeout and then drops it, which abandons it a second time.
 #[test]
-fn a_call_that_is_given_up_again_before_its_home_has_answered_is_counted_once() {
+fn a_call_that_is_abandoned_twice_is_counted_once() {
     let mut world = World::new(2);
     let name = world.key_of(0);
     for command in [pop(&name), count(&name)] {
-        let Call::Open { number, .. } = world.call(1, command) else { panic!("carried out elsewhere") };
+        let Call::Open { number, .. } = world.call(1, command) else { panic!("expected a remote call") };
         world.nodes[1].give_up_call(number);
-        assert!(world.nodes[1].is_call_open(number), "its home has yet to say what it did");
+        assert!(world.nodes[1].is_call_open(number), "its home has not replied yet");
         world.nodes[1].give_up_call(number);
     }
     let stats = world.nodes[1].stats();
@@ -50,8 +50,8 @@ fn a_call_that_is_given_up_again_before_its_home_has_answered_is_counted_once() 
     world.assert_at_rest();
 }
 
-/// The last of some nodes was thought Down, and the first, which took over its key, has carried out a call of its own
-/// that nobody else has heard of yet.
+/// The last node is considered Down. The first node has taken over its key and executed a call of its own, which is not
+/// replicated yet.
 fn with_unconfirmed_call_of_stand_in(
     nodes: usize,
     elements: &[&str],
@@ -72,11 +72,11 @@ fn with_unconfirmed_call_of_stand_in(
     world.rounds_of(&all, 1);
     let before = world.nodes[0].written();
     let mut call = world.call(0, command(&name));
-    assert!(world.nodes[0].written() > before && call.outcome().is_none(), "carried out, unconfirmed");
+    assert!(world.nodes[0].written() > before && call.outcome().is_none(), "executed, unconfirmed");
     (world, name, call)
 }
 
-/// The same of three, and the home comes back before anybody has heard of the call.
+/// The same with three nodes, where the original home returns before the call is replicated.
 fn after_return_of_home(
     elements: &[&str],
     command: impl Fn(&str) -> HomedCommand,
@@ -91,7 +91,7 @@ fn after_return_of_home(
 
 /// An acknowledging handle has the element and still waits for peers when its future is dropped.
 #[tokio::test]
-async fn an_element_of_a_pop_that_is_dropped_before_peers_confirm_it_goes_back() {
+async fn a_pop_that_is_dropped_before_peers_confirm_it_is_requeued() {
     let mut world = World::new(2);
     world.push(0, "q", &["a"]);
     world.down(1);
@@ -105,17 +105,16 @@ async fn an_element_of_a_pop_that_is_dropped_before_peers_confirm_it_goes_back()
     assert_eq!(presence.llen("q").await, Ok(1), "the element is lost");
 }
 
-/// A home also puts the number of its own call into what it writes. Without it the next home would carry the call out
-/// again.
+/// A home also tags its operation with the number of its own call. Otherwise the next home would execute it again.
 #[test]
-fn an_unconfirmed_count_of_the_home_itself_is_not_applied_twice_when_the_home_moves() {
+fn a_homes_own_unconfirmed_increment_is_applied_once_when_the_home_moves() {
     let (world, name, outcome) = after_return_of_home(&[], count);
-    assert_eq!(world.get(0, &name).as_deref(), Some("1"), "applied twice; answer {outcome:?}");
+    assert_eq!(world.get(0, &name).as_deref(), Some("1"), "applied twice; reply {outcome:?}");
 }
 
-/// As with the count, but here a second pop would take two elements for one answer.
+/// As with the increment, but here a second pop would take two elements for one reply.
 #[test]
-fn an_unconfirmed_pop_of_the_home_itself_loses_no_element_when_the_home_moves() {
+fn a_homes_own_unconfirmed_pop_loses_no_element_when_the_home_moves() {
     let (world, name, outcome) = after_return_of_home(&["a", "b"], pop);
     let mut left = world.elements(0, &name);
     left.sort();
@@ -123,20 +122,20 @@ fn an_unconfirmed_pop_of_the_home_itself_loses_no_element_when_the_home_moves() 
     assert_eq!(left, ["b"]);
 }
 
-/// As with the pop before, but here nothing is left for the next home, which must not answer that there was nothing.
+/// As above, but the next home finds the list empty. It must not reply with nil.
 #[test]
-fn an_unconfirmed_pop_of_the_last_element_is_not_answered_with_nil_when_the_home_moves() {
+fn an_unconfirmed_pop_of_the_last_element_is_not_nil_when_the_home_moves() {
     let (world, name, outcome) = after_return_of_home(&["a"], pop);
     let left = world.elements(0, &name);
     assert!(outcome == Some(Ok(value("a"))) || left == ["a"], "{outcome:?} {left:?}");
 }
 
-/// The next home has heard of the pop before it was confirmed.
+/// The next home receives the pop before it is confirmed.
 #[test]
-fn an_unconfirmed_pop_that_only_the_next_home_has_heard_of_loses_no_element() {
+fn an_unconfirmed_pop_that_only_the_next_home_received_loses_no_element() {
     let (mut world, name, mut call) = with_unconfirmed_call_of_stand_in(5, &["a", "b"], pop);
     (0..4).for_each(|node| world.believe(node, 4, true));
-    // What 0 writes is slow to reach 1, 2 and 3: only 4 hears of it for a while.
+    // Node 0's operations are slow to reach 1, 2 and 3. For a while only 4 receives them.
     let mut held: Vec<Sent> = Vec::new();
     for _ in 0..20 {
         world.pass(ROUND_MS);
@@ -156,13 +155,13 @@ fn an_unconfirmed_pop_that_only_the_next_home_has_heard_of_loses_no_element() {
     world.rest();
     let (outcome, mut left) = (call.outcome(), world.elements(0, &name));
     left.sort();
-    assert_eq!(outcome, Some(Err(Error::TryAgain(TryAgain::NoAnswer))), "its home's agreement had lapsed");
-    assert_eq!(left, ["a", "b"], "it went back");
+    assert_eq!(outcome, Some(Err(Error::TryAgain(TryAgain::NoAnswer))), "its home's lease had expired");
+    assert_eq!(left, ["a", "b"], "the element was requeued");
 }
 
-/// Only the home says when an answer holds. The caller may hear from all others before that they have the write.
+/// Only the home confirms a reply. The caller may learn earlier from all other nodes that they have the write.
 #[test]
-fn a_write_that_enough_peers_have_is_not_said_to_be_had_by_too_few() {
+fn a_replicated_write_without_the_homes_confirmation_has_an_unknown_outcome() {
     let mut world = with_majority(5);
     let name = world.key_of(0);
     world.until_serving(0, &[0, 1, 2, 3, 4]);
@@ -179,16 +178,16 @@ fn a_write_that_enough_peers_have_is_not_said_to_be_had_by_too_few() {
     assert_eq!(world.get(1, &name).as_deref(), Some("1"));
 }
 
-/// The caller has asked two homes, and the first may have counted. So it must not be told to try again.
+/// The caller has sent the request to two homes, and the first may have executed it. So it must not get `TryAgain`.
 #[test]
-fn who_is_told_to_try_again_was_not_counted() {
+fn try_again_is_not_returned_for_an_increment_that_may_have_been_applied() {
     let mut world = World::new(3);
     world.until_serving(0, &[0, 1, 2]);
     let name = key_where(|key| world.home(0, key) == 0 && world.home_among(&[1, 2], key) == 2);
     let call = world.call(1, count(&name));
     world.tell(1, 0);
-    assert_eq!(world.get(0, &name).as_deref(), Some("1"), "carried out");
-    world.cut(0, 1); // the answer is lost
+    assert_eq!(world.get(0, &name).as_deref(), Some("1"), "executed");
+    world.cut(0, 1); // the reply is lost
     world.settle_calls(1);
     for _ in 0..3 {
         world.tell(1, 2);
@@ -201,29 +200,29 @@ fn who_is_told_to_try_again_was_not_counted() {
     assert!(!matches!(told, Error::TryAgain(_)), "{told:?} but it was counted");
 }
 
-/// The caller gives up between the answer and its confirmation. The call must not stay open for ever.
+/// The caller abandons the call between the reply and its confirmation. The call must not stay open forever.
 #[test]
-fn a_given_up_call_whose_confirmation_was_lost_ends() {
+fn an_abandoned_call_whose_confirmation_was_lost_ends() {
     let mut world = with_majority(3);
     world.until_serving(0, &[0, 1, 2]);
     let name = world.key_of(0);
     let call = world.call(1, count(&name));
     world.tell(1, 0);
-    world.tell(0, 1); // the caller has the operation and so the answer, unconfirmed
+    world.tell(0, 1); // the caller has the operation and so the reply, unconfirmed
     let Call::Open { number, .. } = &call else { panic!("it has ended") };
-    assert!(!world.nodes[1].is_call_open(*number), "carried out, unconfirmed");
+    assert!(!world.nodes[1].is_call_open(*number), "executed, unconfirmed");
     world.give_up(1, call);
     world.cut(0, 1);
-    world.flush(); // 0 hears from 2; its word to 1 is lost
+    world.flush(); // node 2 acknowledges to 0, whose confirmation to 1 is lost
     world.rounds_of(&[0, 2], 3);
     world.link(0, 1);
     (0..5).for_each(|_| world.rest());
     world.assert_at_rest();
 }
 
-/// A snapshot names the answers of calls, and must also name the elements that were popped for them.
+/// A snapshot includes the replies to calls, and must also include the elements that were popped for them.
 #[test]
-fn an_element_taken_for_an_ended_call_goes_back_also_when_a_snapshot_says_so() {
+fn a_pop_for_an_ended_call_is_requeued_when_learned_from_a_snapshot() {
     let mut world = World::new(3);
     let name = world.key_of(0);
     world.push(1, &name, &["a"]);
@@ -240,7 +239,7 @@ fn an_element_taken_for_an_ended_call_goes_back_also_when_a_snapshot_says_so() {
     world.cut(1, 2);
     (1..3).for_each(|node| world.gone_at(node, 0));
     (0..3).for_each(|_| world.gossip_unheard(&[1]));
-    // The log of 2 does not reach back.
+    // Node 2's log no longer has the pop.
     let home = world.nodes[2].origins.find(world.origin(0)).unwrap();
     world.nodes[2].replica.origins.get_mut(home).log.clear();
     world.link(1, 2);
@@ -248,10 +247,10 @@ fn an_element_taken_for_an_ended_call_goes_back_also_when_a_snapshot_says_so() {
     assert_eq!(world.elements(2, &name), ["a"], "{told:?}, but lost");
 }
 
-/// A node may have the answer as an operation, and the caller's word that it has heard it only from a snapshot of the
-/// caller. It must not keep the answer until the caller calls again.
+/// A node may receive the reply as an operation, and the caller's acknowledgement only in a snapshot from the caller.
+/// It must not keep the reply until the caller's next call.
 #[test]
-fn a_snapshot_of_a_caller_says_which_answers_it_has_heard() {
+fn a_callers_snapshot_acknowledges_the_replies_it_has_received() {
     let mut world = World::new(3);
     let name = world.key_of(0);
     world.until_serving(0, &[0, 1, 2]);
@@ -269,9 +268,9 @@ fn a_snapshot_of_a_caller_says_which_answers_it_has_heard() {
     world.assert_at_rest();
 }
 
-/// A node may note an answer to a caller, and then learn from a snapshot that this caller is dead and forgotten.
+/// A node may record a reply to a caller, and then learn from a snapshot that this caller is dead and forgotten.
 #[test]
-fn answers_to_those_whom_a_snapshot_says_are_forgotten_are_forgotten_too() {
+fn replies_to_forgotten_callers_are_dropped() {
     let mut world = World::new(2);
     let dead = member(9, 1).origin();
     let record = Record { dot: Dot { origin: world.origin(0), seq: 1 }, answer: Answer::Nil, taken: None };
@@ -282,16 +281,16 @@ fn answers_to_those_whom_a_snapshot_says_are_forgotten_are_forgotten_too() {
     world.assert_at_rest();
 }
 
-/// The caller may know that the answer of one home is confirmed, so a snapshot must not name only that of the other.
+/// The caller may know that one home's reply is confirmed, so a snapshot must not include only the other home's.
 #[test]
-fn a_snapshot_tells_what_each_of_two_homes_has_answered() {
+fn a_snapshot_includes_the_replies_of_both_homes() {
     let mut world = with_majority(3);
     let name = world.key_of(0);
     world.until_serving(0, &[0, 1, 2]);
     world.cut(1, 2);
     let mut call = world.call(1, count(&name));
     let Call::Open { number, .. } = call else { panic!("it has ended") };
-    // 2 had carried it out too, when it took 0 for lost.
+    // Node 2 had executed it too, while it considered 0 Down.
     world.set(2, "other", "text");
     let by_other = Dot { origin: world.origin(2), seq: world.nodes[2].written() };
     let record = Record { dot: by_other, answer: Answer::Number(7), taken: None };
@@ -311,10 +310,10 @@ fn a_snapshot_tells_what_each_of_two_homes_has_answered() {
     assert_eq!(call.outcome(), Some(Ok(Answer::Number(1))), "as its home has confirmed");
 }
 
-/// The answer comes as an operation while a snapshot is merged, and again with the snapshot. Counted twice, its element
-/// would go back though the caller has it.
+/// The reply arrives as an operation during a merge, and again in the snapshot. If it counted twice, its element would
+/// be requeued although the caller has it.
 #[test]
-fn an_answer_that_comes_as_an_operation_beside_a_snapshot_counts_once() {
+fn a_reply_received_as_an_operation_and_in_a_snapshot_counts_once() {
     let mut world = World::new(2);
     let name = world.key_of(0);
     world.push(1, &name, &["a"]);
@@ -325,7 +324,7 @@ fn an_answer_that_comes_as_an_operation_beside_a_snapshot_counts_once() {
     world.tell(1, 0);
     let (caller, _, record) = world.nodes[0].homed.answered.after(None).next().unwrap();
     let record = record.clone();
-    world.nodes[1].note_record(caller, number, record); // of a chunk
+    world.nodes[1].note_record(caller, number, record); // as if from a snapshot chunk
     world.tell(0, 1);
     assert_eq!(call.outcome(), Some(Ok(value("a"))));
     world.nodes[1].note_answers_of_snapshot();
@@ -333,8 +332,8 @@ fn an_answer_that_comes_as_an_operation_beside_a_snapshot_counts_once() {
     assert!(world.elements(0, &name).is_empty(), "it was given to the caller");
 }
 
-/// A caller that is given up for its silence after an element was taken for it, and comes back under another
-/// incarnation before it has heard of that.
+/// A caller times out after an element was popped for it, and returns under a new incarnation before it has received
+/// the pop.
 fn taken_for_who_was_given_up(mut world: World, blocks: bool, forgets_history: bool) {
     let name = world.key_of(0);
     for element in ["a", "b"] {
@@ -368,7 +367,7 @@ fn taken_for_who_was_given_up(mut world: World, blocks: bool, forgets_history: b
     let told = call.and_then(|mut call| call.outcome());
     let mut expected = vec!["a", "b"];
     if let Some(mut outcome) = blocked {
-        let Ok(Some(Ok(Some((_, element))))) = outcome.try_recv() else { panic!("it waits on beside an element") };
+        let Ok(Some(Ok(Some((_, element))))) = outcome.try_recv() else { panic!("the pop is still blocked") };
         expected.retain(|left| key(left) != element);
         assert_eq!(expected.len(), 1);
     } else {
@@ -381,9 +380,9 @@ fn taken_for_who_was_given_up(mut world: World, blocks: bool, forgets_history: b
     world.assert_converged();
 }
 
-/// Under its new origin the caller has no such call any more, and must still put the element back.
+/// Under its new origin the caller no longer has the call, but must still requeue the element.
 #[test]
-fn an_element_taken_for_a_caller_that_was_given_up_and_came_back_goes_back() {
+fn a_pop_for_a_caller_that_timed_out_and_returned_is_requeued() {
     for home_requires in [HomeRequires::Any, HomeRequires::Majority] {
         for (blocks, forgets_history) in [(false, false), (false, true), (true, false), (true, true)] {
             let world = World::with(3, &Limits { home_requires, ..Limits::default() });
@@ -392,10 +391,10 @@ fn an_element_taken_for_a_caller_that_was_given_up_and_came_back_goes_back() {
     }
 }
 
-/// The home has said that no other caller can be given the element. To wait for nodes that have not heard of the pop
-/// would lose it if the caller dies.
+/// The home has confirmed that no other caller can receive the element. Waiting for nodes that lack the pop would lose
+/// the element if the caller dies.
 #[test]
-fn an_element_of_a_confirmed_pop_that_nobody_waits_for_goes_back_at_once() {
+fn a_confirmed_pop_without_a_waiter_is_requeued_at_once() {
     let mut world = with_majority(3);
     let name = world.key_of(0);
     world.push(1, &name, &["a"]);
@@ -412,12 +411,12 @@ fn an_element_of_a_confirmed_pop_that_nobody_waits_for_goes_back_at_once() {
     world.hand_over(0, 2);
     world.hand_over(2, 0);
     world.tell(0, 1);
-    assert_eq!(world.elements(1, &name), ["a"], "2 has not told this node that it has heard");
+    assert_eq!(world.elements(1, &name), ["a"], "requeued without an acknowledgement from node 2");
 }
 
-/// No node speaks any more of an origin that is forgotten, so none would be known to have its pop.
+/// Version vectors omit a forgotten origin, so no node would be known to have its pop.
 #[test]
-fn an_element_of_a_pop_goes_back_when_the_home_that_took_it_is_forgotten() {
+fn a_pop_is_requeued_when_the_home_that_executed_it_is_forgotten() {
     let mut world = with_majority(3);
     let name = key_where(|key| world.home(0, key) == 0 && world.home_among(&[1, 2], key) == 2);
     world.push(1, &name, &["a"]);
@@ -431,7 +430,7 @@ fn an_element_of_a_pop_goes_back_when_the_home_that_took_it_is_forgotten() {
     for key in &rows {
         assert_eq!(world.nodes[1].replica.del(&[key], world.now), Ok(1), "what 0 had written");
     }
-    // Who is the home now does not hear the question.
+    // The new home does not receive the request.
     for _ in 0..100 {
         world.pass(ROUND_MS);
         world.gossip_unheard(&[1, 2]);
@@ -449,7 +448,7 @@ fn an_element_of_a_pop_goes_back_when_the_home_that_took_it_is_forgotten() {
     assert_eq!(world.elements(1, &name), ["a"]);
 }
 
-/// What is left of a list of one element when the caller of a pop leaves while it is under way.
+/// The remaining elements of a one-element list after a caller leaves while its pop is in flight.
 fn left_by_who_leaves(begin: impl Fn(&mut World, &str)) -> Vec<String> {
     let mut world = World::new(2);
     let name = world.key_of(0);
@@ -466,12 +465,12 @@ fn left_by_who_leaves(begin: impl Fn(&mut World, &str)) -> Vec<String> {
         }
         world.hand_over(0, 1);
     }
-    panic!("it does not get away: {:?}", world.nodes[1].homed);
+    panic!("the node never finishes leaving: {:?}", world.nodes[1].homed);
 }
 
 /// A node that leaves must not forget its calls at once: a home may have popped an element for one of them.
 #[test]
-fn an_element_that_is_popped_for_a_node_that_leaves_goes_back() {
+fn an_element_popped_for_a_leaving_node_is_requeued() {
     let left = left_by_who_leaves(|world, name| {
         world.push(0, name, &["a"]);
         world.flush();
@@ -481,9 +480,9 @@ fn an_element_that_is_popped_for_a_node_that_leaves_goes_back() {
     assert_eq!(left, ["a"]);
 }
 
-/// The same of one that had waited for the element, and comes for it.
+/// The same for a blocking pop that is claiming the element.
 #[test]
-fn an_element_that_is_popped_for_a_blocked_pop_of_a_node_that_leaves_goes_back() {
+fn an_element_popped_for_a_blocked_pop_of_a_leaving_node_is_requeued() {
     let left = left_by_who_leaves(|world, name| {
         let _wait = world.wait(1, &[name]);
         world.flush();
@@ -494,9 +493,9 @@ fn an_element_that_is_popped_for_a_blocked_pop_of_a_node_that_leaves_goes_back()
     assert_eq!(left, ["a"]);
 }
 
-/// A node that left said of all its calls that they were not carried out.
+/// A leaving node must not report a call as not executed if its home may have received it.
 #[test]
-fn who_leaves_says_of_a_call_that_its_home_was_asked_that_nobody_knows() {
+fn leaving_fails_a_call_already_sent_to_its_home_with_outcome_unknown() {
     let mut world = World::new(2);
     let (theirs, mine) = (world.key_of(0), world.key_of(1));
     world.until_serving(0, &[0, 1]);
@@ -506,21 +505,21 @@ fn who_leaves_says_of_a_call_that_its_home_was_asked_that_nobody_knows() {
     assert_eq!((asked.outcome(), unserved.outcome()), (None, None));
     world.nodes[1].close();
     assert_eq!(asked.outcome(), Some(Err(Error::OutcomeUnknown)));
-    assert_eq!(popping.outcome(), Some(Err(Error::Closed)), "what is popped goes back");
-    assert_eq!(unserved.outcome(), Some(Err(Error::Closed)), "this node knows that it did not carry it out");
+    assert_eq!(popping.outcome(), Some(Err(Error::Closed)), "a popped element is requeued");
+    assert_eq!(unserved.outcome(), Some(Err(Error::Closed)), "this node knows that it did not execute the call");
     world.settle();
     assert_eq!(world.get(0, &mine), None);
     assert!(world.nodes[1].is_flushed());
 }
 
-/// What is left of a list of one element when the caller of a pop leaves as soon as it says that it may, and its home
-/// lives, is Up, and is heard a moment later.
+/// The remaining elements of a one-element list after the caller of a pop leaves as early as it may. The home is Up,
+/// but its frames are delayed.
 fn left_when_home_is_heard_after(world: &mut World, name: &str, nodes: &[usize]) -> Vec<String> {
     world.nodes[1].close();
     world.settle_calls(1);
     for _ in 0..5 {
         for (from, to) in world.pairs() {
-            // The home is slow to be heard.
+            // The home's frames are delayed.
             if from != 0 && world.is_linked(from, to) {
                 world.hand_over(from, to);
             }
@@ -539,7 +538,7 @@ fn left_when_home_is_heard_after(world: &mut World, name: &str, nodes: &[usize])
     world.elements(0, name)
 }
 
-/// A home, 0, has popped the one element of a list for 1, and their link breaks before 1 has heard of that.
+/// The home, node 0, has popped a list's only element for node 1. Their link breaks before 1 receives the pop.
 fn popped_and_cut_off() -> (World, String, Call) {
     let mut world = World::new(3);
     let name = world.key_of(0);
@@ -556,16 +555,16 @@ fn popped_and_cut_off() -> (World, String, Call) {
     (world, name, call)
 }
 
-/// The link breaks after the home has popped. The call must still count as asked of that home.
+/// The link breaks after the home has popped. The call must still count as sent to that home.
 #[test]
-fn who_leaves_waits_for_a_home_whose_link_broke_a_moment_ago() {
+fn a_leaving_node_waits_for_a_home_whose_link_just_broke() {
     let (mut world, name, _call) = popped_and_cut_off();
     assert_eq!(left_when_home_is_heard_after(&mut world, &name, &[0, 1, 2]), ["a"]);
 }
 
-/// The next home says that it has not carried the call out. The former one may have, and must be asked too.
+/// The next home replies that it has not executed the call. The former home may have, and must be asked too.
 #[test]
-fn who_leaves_waits_for_the_home_before_the_one_that_it_asked_last() {
+fn a_leaving_node_also_waits_for_the_previous_home() {
     let mut world = World::new(3);
     let name = key_where(|key| world.home(0, key) == 2 && world.home_among(&[0, 1], key) == 0);
     world.push(0, &name, &["a"]);
@@ -586,19 +585,19 @@ fn who_leaves_waits_for_the_home_before_the_one_that_it_asked_last() {
     assert_eq!(left_when_home_is_heard_after(&mut world, &name, &[0, 1, 2]), ["a"]);
 }
 
-/// A broken link must not make the node forget a call that it has given up: the home may still have popped for it.
+/// A broken link must not make the node forget an abandoned call: the home may still have popped for it.
 #[test]
-fn who_leaves_waits_for_what_may_be_popped_for_a_call_that_was_given_up_before() {
+fn a_leaving_node_waits_for_the_outcome_of_an_abandoned_pop() {
     let (mut world, name, call) = popped_and_cut_off();
     assert_eq!(world.give_up(1, call), Error::TryAgain(TryAgain::NoAnswer));
     world.gossip_unheard(&[1]);
     assert_eq!(left_when_home_is_heard_after(&mut world, &name, &[0, 1, 2]), ["a"]);
 }
 
-/// The answer to a first withdrawal may come after the call was asked again. The node that leaves must still wait for
-/// the second.
+/// The reply to a first withdrawal may arrive after the call was resent. The leaving node must still wait for the
+/// second.
 #[test]
-fn a_withdrawal_of_before_says_nothing_of_what_was_asked_again() {
+fn the_reply_to_an_earlier_withdrawal_does_not_end_a_resent_call() {
     let mut world = World::new(3);
     let name = key_where(|key| world.home(0, key) == 0 && world.home_among(&[1, 2], key) == 2);
     world.push(0, &name, &["a"]);
@@ -608,10 +607,10 @@ fn a_withdrawal_of_before_says_nothing_of_what_was_asked_again() {
     world.believe(1, 0, false);
     world.believe(1, 0, true);
     for _ in 0..2 {
-        world.hand_over(1, 0); // asked, withdrawn, asked
+        world.hand_over(1, 0); // request, withdrawal, request
     }
     assert_eq!(world.elements(0, &name), ["a"], "it does not serve yet");
-    world.hand_over(0, 1); // the withdrawal's answer, and whether it agrees
+    world.hand_over(0, 1); // the reply to the withdrawal, and the lease request
     world.nodes[1].close();
     world.settle_calls(1);
     for _ in 0..3 {
@@ -631,7 +630,7 @@ fn a_withdrawal_of_before_says_nothing_of_what_was_asked_again() {
 
 /// A home that has not popped says so, also where it knows that another has.
 #[test]
-fn a_home_that_was_asked_in_vain_is_not_waited_for() {
+fn a_home_that_never_received_the_request_is_not_waited_for() {
     let mut world = World::new(3);
     let name = key_where(|key| world.home(0, key) == 0 && world.home_among(&[1, 2], key) == 2);
     world.push(1, &name, &["a"]);
@@ -652,16 +651,16 @@ fn a_home_that_was_asked_in_vain_is_not_waited_for() {
     world.assert_at_rest();
 }
 
-/// The home's confirmation counts also after the caller has given up. Without it the element would wait for every node
-/// that is Up, even for one to which there never is a link.
+/// The home's confirmation also counts after the call was abandoned. Otherwise requeueing would wait for every node
+/// that is Up, even one that is never linked.
 #[test]
-fn an_element_of_a_confirmed_pop_that_was_given_up_early_goes_back_beside_an_up_node_without_a_link() {
+fn an_abandoned_confirmed_pop_is_requeued_despite_an_unlinked_up_node() {
     let mut world = with_majority(5);
     let name = world.key_of(0);
     world.push(0, &name, &["a"]);
     world.settle();
     world.until_serving(0, &[0, 1, 2, 3, 4]);
-    world.cut(1, 4); // by gossip each holds the other for Up
+    world.cut(1, 4); // gossip still reports both as Up
     let call = world.call(1, pop(&name));
     world.tell(1, 0);
     assert!(world.elements(0, &name).is_empty(), "taken");
@@ -672,7 +671,7 @@ fn an_element_of_a_confirmed_pop_that_was_given_up_early_goes_back_beside_an_up_
 
 /// A call that stayed open until its home is Gone would hold up a node that leaves, and count against the limit.
 #[test]
-fn a_count_given_up_at_a_home_that_died_is_over() {
+fn an_increment_abandoned_at_a_dead_home_ends() {
     let mut world = World::new(3);
     let name = world.key_of(0);
     world.settle();

@@ -1,4 +1,4 @@
-//! Commands at a key's home: answers that are given once, whoever dies and whatever is lost.
+//! Atomic commands: each is executed at most once on its key's home, despite crashes and lost frames.
 
 mod blocked_pops;
 mod causality;
@@ -28,7 +28,7 @@ use crate::home_requires::HomeRequires;
 use crate::limits::Limits;
 use crate::reply::Type;
 
-/// A call on its way, or its outcome.
+/// A pending call, or its outcome.
 #[derive(Debug)]
 enum Call {
     Open { number: u64, outcome: oneshot::Receiver<Result<Carried>> },
@@ -155,7 +155,7 @@ fn a_caller_reads_what_its_call_has_written() {
 }
 
 #[test]
-fn sums_are_given_once() {
+fn concurrent_increments_return_distinct_values() {
     let mut world = World::new(3);
     let mut calls: Vec<Call> = (0..30).map(|n| world.call(n % 3, count("n"))).collect();
     world.flush();
@@ -168,7 +168,7 @@ fn sums_are_given_once() {
 }
 
 #[test]
-fn of_two_that_want_a_missing_key_one_gets_it() {
+fn exactly_one_concurrent_set_nx_succeeds() {
     let mut world = World::new(3);
     let lock = |who: &str| HomedCommand::SetNx { key: key("lock"), value: key(who), seconds: Some(10) };
     let mut calls = [world.call(0, lock("a")), world.call(1, lock("b")), world.call(2, lock("c"))];
@@ -198,7 +198,7 @@ fn of_two_that_want_a_missing_key_one_gets_it() {
 }
 
 #[test]
-fn a_missing_key_can_be_compared_with_and_exchanged() {
+fn compare_and_set_and_getset_handle_a_missing_key() {
     let mut world = World::new(2);
     let cas = |expected: Option<&str>, new: Option<&str>| HomedCommand::CompareAndSet {
         key: key("k"),
@@ -247,11 +247,11 @@ fn errors_of_the_home_reach_the_caller_as_its_own() {
 }
 
 #[test]
-fn a_command_whose_answer_was_lost_with_its_home_is_not_carried_out_again() {
+fn a_command_whose_reply_was_lost_with_its_home_is_not_executed_again() {
     let mut world = World::new(3);
     let name = world.key_of(0);
     let mut call = world.call(1, count(&name));
-    // The home agrees with the others, carries it out and tells one of them, but not the caller.
+    // The home obtains its lease, executes the command and replicates it to one peer, but not to the caller.
     for _ in 0..4 {
         for node in 0..3 {
             world.transmit(node, usize::MAX);
@@ -274,7 +274,7 @@ fn a_command_whose_answer_was_lost_with_its_home_is_not_carried_out_again() {
 }
 
 #[test]
-fn a_call_whose_home_died_before_it_heard_goes_to_the_next_home() {
+fn a_call_fails_over_when_its_home_dies_before_receiving_it() {
     let mut world = World::new(3);
     let name = world.key_of(0);
     world.push(1, &name, &["a", "b"]);
@@ -289,7 +289,7 @@ fn a_call_whose_home_died_before_it_heard_goes_to_the_next_home() {
     assert_eq!(world.elements(2, &name), ["b"]);
 }
 
-/// The caller must not take what its first home delivers late for another element, and put it back.
+/// The caller must not mistake its first home's late pop for another element, and requeue it.
 #[test]
 fn an_element_that_two_homes_popped_for_the_same_call_stays_popped() {
     let mut world = World::new(3);
@@ -301,7 +301,7 @@ fn an_element_that_two_homes_popped_for_the_same_call_stays_popped() {
     world.transmit(1, usize::MAX);
     while world.deliver(1, 0, false) {}
     world.work();
-    assert_eq!(world.elements(0, &name), ["b"], "popped, and nobody has heard of it");
+    assert_eq!(world.elements(0, &name), ["b"], "popped, but not replicated");
     world.down(0);
     world.rounds_of(&[1, 2], 20);
     assert_eq!(call.outcome(), Some(Ok(value("a"))));
@@ -335,19 +335,19 @@ fn a_call_lost_with_its_link_is_sent_again() {
     world.cut(0, 1);
     world.link(0, 1);
     world.settle();
-    assert_eq!(answered.outcome(), Some(Ok(value("b"))), "the answer came with the write");
+    assert_eq!(answered.outcome(), Some(Ok(value("b"))), "the reply arrived with the write");
     world.rest();
     world.assert_at_rest();
     world.assert_converged();
 }
 
 #[test]
-fn an_element_popped_for_a_caller_that_gave_up_goes_back_to_its_place() {
+fn an_element_popped_for_an_abandoned_call_is_requeued_at_its_position() {
     let mut world = World::new(2);
     let name = world.key_of(0);
     world.push(1, &name, &["a", "b"]);
     world.flush();
-    let Call::Open { number, outcome } = world.call(1, pop(&name)) else { panic!("carried out elsewhere") };
+    let Call::Open { number, outcome } = world.call(1, pop(&name)) else { panic!("expected a remote call") };
     world.transmit(1, usize::MAX);
     while world.deliver(1, 0, false) {}
     world.work();
@@ -363,7 +363,7 @@ fn an_element_popped_for_a_caller_that_gave_up_goes_back_to_its_place() {
 }
 
 #[test]
-fn a_side_without_a_majority_says_so_and_serves_again_after_the_heal() {
+fn a_minority_rejects_calls_and_serves_again_after_the_partition_heals() {
     let mut world = with_majority(3);
     world.push(0, "q", &["a", "b", "c"]);
     world.rest();
@@ -388,10 +388,10 @@ fn a_side_without_a_majority_says_so_and_serves_again_after_the_heal() {
     world.assert_at_rest();
 }
 
-/// A refusal counts also when it comes from so far away that the question no longer does. Otherwise both homes would
-/// serve after a while.
+/// A refusal counts even if it arrives after its lease request has expired. Otherwise both homes would eventually
+/// serve.
 #[test]
-fn no_two_serve_while_somebody_far_away_talks_to_both() {
+fn two_homes_never_both_serve_while_a_slow_node_is_linked_to_both() {
     let mut far = Far::new(World::new(3), 3);
     far.rounds(20);
     far.world.cut(0, 1);
@@ -403,11 +403,11 @@ fn no_two_serve_while_somebody_far_away_talks_to_both() {
     let mut calls = [0, 1].map(|node| far.world.call(node, set("taken")));
     far.rounds(100);
     let granted = calls.iter_mut().filter_map(Call::outcome).filter(|it| *it == Ok(Answer::Flag(true))).count();
-    assert!(granted <= 1, "of two locks of one name");
+    assert!(granted <= 1, "the lock was granted twice");
 }
 
 #[test]
-fn with_a_majority_required_an_answer_waits_until_it_is_safe() {
+fn with_a_majority_required_a_reply_waits_for_replication() {
     let mut world = with_majority(3);
     let name = world.key_of(0);
     world.push(0, &name, &["a"]);
@@ -422,7 +422,7 @@ fn with_a_majority_required_an_answer_waits_until_it_is_safe() {
 }
 
 #[test]
-fn who_has_waited_longest_gets_the_first_element() {
+fn the_longest_waiter_gets_the_first_element() {
     let mut world = World::new(3);
     let name = world.key_of(0);
     let mut waits = Vec::new();
@@ -443,7 +443,7 @@ fn who_has_waited_longest_gets_the_first_element() {
 }
 
 #[test]
-fn of_several_lists_the_first_that_has_an_element_is_popped_wherever_their_homes_are() {
+fn a_blocked_pop_takes_from_the_first_non_empty_list_across_homes() {
     let mut world = World::new(3);
     let names: Vec<String> = (0..3).map(|home| world.key_of(home)).collect();
     let keys: Vec<&str> = names.iter().map(String::as_str).collect();
@@ -471,7 +471,7 @@ fn of_several_lists_the_first_that_has_an_element_is_popped_wherever_their_homes
 }
 
 #[test]
-fn a_blocked_pop_moves_with_its_home_and_keeps_its_place() {
+fn a_blocked_pop_keeps_its_queue_position_after_failover() {
     let mut world = World::new(3);
     let name = world.key_of(0);
     let mut first = world.wait(1, &[&name]).1;
@@ -486,9 +486,9 @@ fn a_blocked_pop_moves_with_its_home_and_keeps_its_place() {
     assert_eq!(second.try_recv().unwrap(), None);
 }
 
-/// Found on real nodes: a home that took over a second key of a blocked pop was not told of it.
+/// A home that takes over a second key of a blocking pop must be notified of that key.
 #[test]
-fn a_blocked_pop_of_two_lists_hears_of_both_when_one_home_takes_over_the_other() {
+fn a_blocked_pop_waits_on_both_lists_when_one_home_takes_over_the_other() {
     let mut world = World::new(3);
     let names: Vec<String> = (0..3).map(|home| world.key_of(home)).collect();
     let mut waits: Vec<_> = (1..3)
@@ -506,7 +506,7 @@ fn a_blocked_pop_of_two_lists_hears_of_both_when_one_home_takes_over_the_other()
 }
 
 #[test]
-fn a_blocked_pop_that_nobody_waits_for_leaves_the_line_and_the_element() {
+fn a_dropped_blocked_pop_leaves_the_queue_and_consumes_no_element() {
     let mut world = World::new(2);
     let name = world.key_of(0);
     let (number, outcome) = world.wait(1, &[&name]);
@@ -518,7 +518,7 @@ fn a_blocked_pop_that_nobody_waits_for_leaves_the_line_and_the_element() {
     world.push(0, &name, &["a"]);
     world.settle();
     assert_eq!(world.elements(1, &name), ["a"]);
-    // Dropped when the element is on its way already.
+    // Dropped while the element is already in flight.
     let (number, outcome) = world.wait(1, &[&name]);
     for _ in 0..3 {
         world.transmit(1, usize::MAX);
@@ -541,7 +541,7 @@ fn a_blocked_pop_that_nobody_waits_for_leaves_the_line_and_the_element() {
 }
 
 #[test]
-fn the_time_of_a_blocked_pop_ends_it_with_nothing() {
+fn a_blocked_pop_returns_nothing_on_timeout() {
     let mut world = World::new(2);
     let (number, mut outcome) = world.wait(0, &["q", "r"]);
     world.flush();
@@ -582,7 +582,7 @@ fn calls_and_blocked_pops_have_a_cap() {
 }
 
 #[test]
-fn a_joiner_that_becomes_home_knows_what_was_answered_before_it_came() {
+fn a_joiner_that_becomes_home_knows_the_earlier_replies() {
     let mut world = World::new(2);
     let name = world.key_of(0);
     let mut call = world.call(1, count(&name));
@@ -598,7 +598,7 @@ fn a_joiner_that_becomes_home_knows_what_was_answered_before_it_came() {
     }
     assert_eq!((world.get(0, &name).as_deref(), call.outcome()), (Some("1"), None));
     world.cut(0, 1);
-    // A joiner loads all from the home, as a snapshot, before the caller hears.
+    // A joiner loads a snapshot from the home before the caller receives the reply.
     world.nodes[0].replica.origins.get_mut(crate::dot::OriginIx::new(0)).log.clear();
     world.add_knowing(member(2, 1), Limits::default(), &[0]);
     world.settle();
@@ -614,7 +614,7 @@ enum Step {
     Wait(usize),
     Transmit(usize, usize),
     Deliver(usize, usize),
-    /// What one node thinks of another.
+    /// One node marks another Up or Down.
     Believe(usize, usize, bool),
     Cut(usize, usize),
     Link(usize, usize),
@@ -639,7 +639,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What was popped by calls and blocked pops that somebody waited for.
+/// The elements that calls and blocking pops have returned.
 fn popped(calls: &mut [Call], waits: &mut [oneshot::Receiver<Result<Popped>>]) -> Vec<Blob> {
     let called = calls.iter_mut().filter_map(|call| match call.outcome() {
         Some(Ok(Answer::Value(value))) => Some(value),
@@ -702,8 +702,8 @@ fn heal(world: &mut World) {
 }
 
 proptest! {
-    /// Whoever is believed to be up by whomever, and however slowly things arrive: with a majority required a key has
-    /// one home at a time, no element is delivered twice, and none is lost.
+    /// With a majority required, a key has one home at a time, and no element is delivered twice or lost. This holds
+    /// for any membership views and any delays.
     #[test]
     fn with_a_majority_required_no_element_is_delivered_twice_and_none_is_lost(
         steps in prop::collection::vec(step(), 1..200),
@@ -721,9 +721,9 @@ proptest! {
         check(&mut world, &mut calls, &mut waits, pushed);
     }
 
-    /// While all see all, the same holds without a majority.
+    /// With stable membership, the same holds without a majority.
     #[test]
-    fn while_nodes_neither_come_nor_go_no_element_is_delivered_twice_and_none_is_lost(
+    fn with_stable_membership_no_element_is_delivered_twice_and_none_is_lost(
         steps in prop::collection::vec(step().prop_filter("stable", |step| !matches!(step, Step::Believe(..) | Step::Cut(..))), 1..200),
     ) {
         let mut world = World::new(3);

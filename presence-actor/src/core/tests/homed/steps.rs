@@ -1,9 +1,9 @@
-//! What tests of faults let happen: nodes that are of different opinions, stop, or are heard late.
+//! Fault injection: nodes that disagree about membership, pause, or receive frames late.
 //!
-//! [`World`] delivers all that is under way and treats nodes alike. Here a test names the nodes that go on and the
-//! frames that arrive, one by one where their order matters, and each input is followed by
-//! [`settle`](crate::core::State::settle), as in the shell. Frames that are handed over come straight from their
-//! sender; none may be on the link at the same time.
+//! [`World`] delivers all frames in flight and treats all nodes alike. With these helpers a test chooses which nodes
+//! run and which frames arrive, one by one where the order matters. Each input is followed by
+//! [`settle`](crate::core::State::settle), as in the shell. Frames that are delivered directly bypass the link's queue,
+//! which must then be empty.
 
 use bytes::Bytes;
 use headcount_cluster::{GoneReason, ring};
@@ -34,7 +34,7 @@ impl Sent {
         matches!(wire::decode(&mut &self.frame[..]), Ok(Frame::Ask { .. } | Frame::AskAfter { .. }))
     }
 
-    /// What it tells of who took an element, if it does.
+    /// The pops that the frame reports, if it is such a report.
     pub(super) fn takes(&self) -> Option<Vec<Take>> {
         if let Ok(Frame::Taken { takes, .. }) = wire::decode(&mut &self.frame[..]) { Some(takes) } else { None }
     }
@@ -45,7 +45,7 @@ impl Sent {
 }
 
 impl World {
-    /// A node does what calls and homes can do now.
+    /// Lets a node make all possible progress on atomic commands.
     pub(super) fn settle_calls(&mut self, node: usize) {
         let now = self.now;
         self.nodes[node].settle(now);
@@ -62,7 +62,7 @@ impl World {
         }
     }
 
-    /// A gossip round of some nodes of which nothing arrives yet. No time passes.
+    /// Runs a gossip round on some nodes without delivering frames. No time passes.
     pub(super) fn gossip_unheard(&mut self, nodes: &[usize]) {
         for node in nodes {
             self.gossip(*node);
@@ -70,7 +70,7 @@ impl World {
         }
     }
 
-    /// One node's membership says that a member is Up or Down.
+    /// Marks node `of` as Up or Down on node `at`.
     pub(super) fn believe(&mut self, at: usize, of: usize, up: bool) {
         let (member, now) = (self.members[of].clone(), self.now);
         if up {
@@ -81,7 +81,7 @@ impl World {
         self.settle_calls(at);
     }
 
-    /// A node is cut off, and the membership of some others says that it is Gone.
+    /// Isolates a node and marks it Gone on the nodes `at`.
     pub(super) fn lose(&mut self, node: usize, reason: GoneReason, at: &[usize]) {
         self.isolate(node);
         let (member, now) = (self.members[node].clone(), self.now);
@@ -90,7 +90,7 @@ impl World {
         }
     }
 
-    /// A node's log reaches back to nothing: whoever lacks something of it loads a snapshot.
+    /// Clears a node's operation logs, so that a peer that is behind must load a snapshot.
     pub(super) fn forget_history(&mut self, node: usize) {
         let origins = &mut self.nodes[node].replica.origins;
         for ix in origins.indices() {
@@ -98,13 +98,13 @@ impl World {
         }
     }
 
-    /// The stamps of a node's writes are so far ahead from now on.
+    /// Moves a node's hybrid logical clock ahead.
     pub(super) fn set_ahead(&mut self, node: usize, ahead_ms: u64) {
         let ahead = self.now.plus_ms(ahead_ms);
         self.nodes[node].replica.clock.tick(ahead);
     }
 
-    /// Lets some nodes go on until one of them serves as a home.
+    /// Runs the nodes `among` until `node` serves as a home.
     pub(super) fn until_serving(&mut self, node: usize, among: &[usize]) {
         let name = |key: &str| format!("serving:{key}");
         let key = name(&key_where(|key| self.home(node, &name(key)) == node));
@@ -119,7 +119,7 @@ impl World {
         panic!("node {node} does not serve");
     }
 
-    /// Nobody waits for a call any more. Returns what its caller is told.
+    /// Abandons a call. Returns the error that its caller gets.
     pub(super) fn give_up(&mut self, node: usize, call: Call) -> Error {
         let Call::Open { number, outcome } = call else { panic!("it has ended: {call:?}") };
         drop(outcome);
@@ -135,14 +135,14 @@ impl World {
         *nodes.iter().find(|node| self.members[**node].node == *home).unwrap()
     }
 
-    /// A node puts all that it has to say on its links, and one of the others hears it.
+    /// Transmits all pending frames of `from`, and delivers those for `to`.
     pub(super) fn tell(&mut self, from: usize, to: usize) {
         self.transmit(from, usize::MAX);
         while self.deliver(from, to, false) {}
         self.settle_calls(to);
     }
 
-    /// Delivers frame by frame until nothing is under way. No time passes.
+    /// Delivers frame by frame until none is in flight. No time passes.
     pub(super) fn flush_frame_by_frame(&mut self) {
         let mut moved = true;
         while std::mem::take(&mut moved) {
@@ -156,40 +156,40 @@ impl World {
         }
     }
 
-    /// Takes from a node what it has for another.
+    /// Takes the frames that `from` has pending for `to`.
     pub(super) fn take_sent(&mut self, from: usize, to: usize) -> Vec<Sent> {
         let origin = self.origin(to);
         let frames = std::iter::from_fn(|| self.nodes[from].poll_stream(origin));
         frames.map(|frame| Sent { from, to, frame }).collect()
     }
 
-    /// A frame that was taken arrives.
+    /// Delivers a frame that was taken earlier.
     pub(super) fn hand(&mut self, sent: &Sent) {
         self.hand_unsettled(sent);
         self.settle_calls(sent.to);
     }
 
-    /// A frame that was taken arrives, with more to come in the same moment.
+    /// Delivers such a frame without settling, as if more frames followed at once.
     pub(super) fn hand_unsettled(&mut self, sent: &Sent) {
         let (from, now) = (self.origin(sent.from), self.now);
         self.nodes[sent.to].handle_frame(from, &sent.frame, now).unwrap();
     }
 
-    /// A node hears something that another did not say.
+    /// Delivers a frame that `from` never sent.
     pub(super) fn hear_falsely(&mut self, from: usize, to: usize, frame: &Frame) {
         let (from_origin, now) = (self.origin(from), self.now);
         self.nodes[to].handle_frame(from_origin, &wire::encode(frame).into(), now).unwrap();
         self.settle_calls(to);
     }
 
-    /// All that a node has for another arrives.
+    /// Delivers all frames that `from` has pending for `to`.
     pub(super) fn hand_over(&mut self, from: usize, to: usize) {
         for sent in self.take_sent(from, to) {
             self.hand(&sent);
         }
     }
 
-    /// Some nodes hear each other until they have nothing to say; the others hear nothing.
+    /// Exchanges frames among these nodes until none is pending. Other nodes receive nothing.
     pub(super) fn talk(&mut self, nodes: &[usize]) {
         let pairs: Vec<_> = self.pairs().into_iter().filter(|(a, b)| nodes.contains(a) && nodes.contains(b)).collect();
         for node in nodes {
@@ -211,7 +211,7 @@ impl World {
         }
     }
 
-    /// All that a node has for another arrives, but operations are held back and returned.
+    /// Delivers all pending frames except operations, which are returned.
     pub(super) fn hand_over_but_operations(&mut self, from: usize, to: usize) -> Vec<Sent> {
         let (held, heard): (Vec<_>, Vec<_>) = self.take_sent(from, to).into_iter().partition(Sent::is_operations);
         for sent in &heard {
@@ -220,7 +220,7 @@ impl World {
         held
     }
 
-    /// One frame of each class goes from a node to another. Returns whether there was one.
+    /// Delivers one frame of each class. Returns whether there was any.
     pub(super) fn hand_one(&mut self, from: usize, to: usize) -> bool {
         if !self.is_linked(from, to) {
             return false;
@@ -245,12 +245,12 @@ impl World {
     }
 }
 
-/// A key of which something is true.
+/// The first key that satisfies the predicate.
 pub(super) fn key_where(fits: impl Fn(&str) -> bool) -> String {
     keys_where(1, fits).remove(0)
 }
 
-/// The first keys of which something is true.
+/// The first `count` keys that satisfy the predicate.
 pub(super) fn keys_where(count: usize, fits: impl Fn(&str) -> bool) -> Vec<String> {
     let keys: Vec<String> = (0..3_000).map(|n| format!("k{n}")).filter(|key| fits(key)).take(count).collect();
     assert_eq!(keys.len(), count, "no such keys");

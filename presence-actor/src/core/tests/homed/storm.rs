@@ -1,10 +1,8 @@
-//! Everything at once, at random: whatever comes together, no element is delivered twice, none is lost, and nothing
-//! hangs.
+//! Chaos tests: under random faults, no element is delivered twice or lost, and no call hangs.
 //!
-//! Three nodes share three lists, each at home on another node, while frames arrive one by one or not, links break,
-//! nodes stop, are thought Down and come back, clocks are set, callers give up and histories are cut. Then all is well
-//! again for a while, and what was pushed is counted. What may happen is a storm's [`Weather`], because what is
-//! promised depends on it.
+//! Three nodes share three lists, each with a different home. Frames are delayed, links break, nodes pause, are marked
+//! Down and return, clocks jump, calls are abandoned and logs are cleared. The cluster then recovers, and the pushed
+//! elements are counted. The guarantees depend on which faults a run enables.
 
 use std::collections::BTreeSet;
 
@@ -15,15 +13,15 @@ use super::*;
 use crate::core::homed::Homed;
 
 const NODES: usize = 3;
-/// Gossip rounds after which all must have come right.
+/// Gossip rounds within which the cluster must recover.
 const CALM_ROUNDS: usize = 90;
 
-/// What may happen, besides commands and frames that take their time.
+/// The enabled faults, in addition to delayed frames.
 #[derive(Debug, Clone, Copy)]
 struct Weather {
     home_requires: HomeRequires,
     has_voters: bool,
-    /// Links break, nodes stop, are thought Down and come back.
+    /// Links break, and nodes pause, are marked Down and return.
     nodes_fail: bool,
     clocks_are_set: bool,
 }
@@ -57,7 +55,7 @@ enum Event {
         first: usize,
         second: usize,
     },
-    /// One of the calls is given up.
+    /// Abandons one of the calls.
     GiveUp {
         call: usize,
     },
@@ -65,7 +63,7 @@ enum Event {
     DropWait {
         wait: usize,
     },
-    /// The time of one of the blocked pops is over.
+    /// One of the blocking pops times out.
     EndWait {
         wait: usize,
     },
@@ -74,7 +72,7 @@ enum Event {
         to: usize,
         frames: usize,
     },
-    /// A few frames go everywhere.
+    /// Delivers a few frames on every link.
     CarryAll,
     Believe {
         node: usize,
@@ -105,7 +103,7 @@ enum Event {
     GoOn {
         node: usize,
     },
-    /// Whoever needs the others' history from this node needs a snapshot.
+    /// Clears the node's logs of other origins, so that a peer that needs them must load a snapshot.
     CutHistory {
         node: usize,
     },
@@ -147,7 +145,7 @@ struct Blocked {
 struct Storm {
     weather: Weather,
     world: World,
-    /// A list at home on each node.
+    /// One list for each home node.
     lists: Vec<String>,
     /// How far each node's clock is ahead of the world's.
     ahead_ms: [i64; NODES],
@@ -178,7 +176,7 @@ impl Storm {
         }
     }
 
-    /// Something happens by the clock of a node.
+    /// Runs an action with the world's clock set to that of a node.
     fn by_clock_of<T>(&mut self, node: usize, act: impl FnOnce(&mut World) -> T) -> T {
         let now = self.world.now;
         self.world.now = WallMs(now.0.saturating_add_signed(self.ahead_ms[node]));
@@ -187,7 +185,7 @@ impl Storm {
         done
     }
 
-    /// Whether an event makes sense here, and this weather allows it.
+    /// Whether an event is valid in this state and enabled for this run.
     fn can_happen(&self, event: Event) -> bool {
         let Weather { nodes_fail, clocks_are_set, .. } = self.weather;
         match event {
@@ -288,8 +286,7 @@ impl Storm {
         }
     }
 
-    /// Carries one frame of each class between these pairs, unless one of the two is stopped, and again, up to so many
-    /// times.
+    /// Delivers one frame of each class between these pairs, up to `times` times. Skips pairs with a paused node.
     fn carry(&mut self, pairs: &[(usize, usize)], times: usize) {
         for _ in 0..times {
             let mut moved = false;
@@ -309,8 +306,7 @@ impl Storm {
         self.carry(&self.world.pairs(), times);
     }
 
-    /// A gossip round takes its time also where nobody gossips. Without faults, frames are never late by more than
-    /// rounds allow.
+    /// Time advances even if the node is paused. Without faults, frames are never delayed beyond what the rounds allow.
     fn round(&mut self, node: usize) {
         self.world.now = self.world.now.plus_ms(if self.weather.nodes_fail { 100 } else { 70 });
         if !self.stopped[node] {
@@ -333,7 +329,7 @@ impl Storm {
         }
     }
 
-    /// All nodes go on, are linked and think each other Up for long enough. Clocks stay as they are.
+    /// Resumes and links all nodes, marks them Up, and lets them recover. Clock offsets remain.
     fn calm(&mut self) {
         self.stopped = [false; NODES];
         for (a, b) in self.world.pairs() {
@@ -355,7 +351,7 @@ impl Storm {
         }
     }
 
-    /// What callers and blocked pops got. Returns the blocked pops that are still blocked, as their node and number.
+    /// Collects the delivered elements. Returns the node and number of each pop that is still blocked.
     fn collect(&mut self) -> Vec<(usize, u64)> {
         for (_, call) in &mut self.calls {
             let Some(outcome) = call.outcome() else { panic!("a call hangs: {:#?}", homed(&self.world)) };
@@ -402,7 +398,7 @@ impl Storm {
                 let homed = homed(&self.world);
                 assert!(
                     elements.is_empty(),
-                    "a blocked pop of {node} hangs beside {elements:?} of {list:?}: {homed:#?}"
+                    "a pop of {node} is blocked although {list:?} has {elements:?}: {homed:#?}"
                 );
             }
         }
@@ -413,7 +409,7 @@ fn homed(world: &World) -> Vec<&Homed> {
     world.nodes.iter().map(|node| &node.homed).collect()
 }
 
-/// Lets it all happen, then calms down and counts.
+/// Applies the events, lets the cluster recover, and checks the guarantees.
 fn rage(weather: Weather, events: &[Event]) {
     let mut storm = Storm::new(weather);
     for event in events {
@@ -434,37 +430,37 @@ fn rage(weather: Weather, events: &[Event]) {
 
 proptest! {
     #[test]
-    fn with_a_majority_required_elements_survive_any_storm_and_are_delivered_once(
+    fn with_a_majority_required_elements_are_delivered_once_under_any_faults(
         events in prop::collection::vec(event(), 1..300),
     ) {
         rage(MAJORITY, &events);
     }
 
     #[test]
-    fn with_a_majority_required_clocks_that_are_set_change_nothing(events in prop::collection::vec(event(), 1..300)) {
+    fn with_a_majority_required_clock_jumps_break_no_guarantee(events in prop::collection::vec(event(), 1..300)) {
         rage(MAJORITY_AND_CLOCKS, &events);
     }
 
     #[test]
-    fn with_voters_elements_survive_any_storm_and_are_delivered_once(events in prop::collection::vec(event(), 1..300)) {
+    fn with_voters_elements_are_delivered_once_under_any_faults(events in prop::collection::vec(event(), 1..300)) {
         rage(VOTERS, &events);
     }
 
     #[test]
-    fn without_a_majority_elements_survive_any_storm(events in prop::collection::vec(event(), 1..300)) {
+    fn without_a_majority_no_element_is_lost_under_any_faults(events in prop::collection::vec(event(), 1..300)) {
         rage(ANY, &events);
     }
 
     #[test]
-    fn while_nodes_neither_fail_nor_stop_elements_are_delivered_once(events in prop::collection::vec(event(), 1..300)) {
+    fn without_node_failures_elements_are_delivered_once(events in prop::collection::vec(event(), 1..300)) {
         rage(ANY_AND_STABLE, &events);
     }
 }
 
-/// A link may break just when the caller tells the home that the call has ended. The caller must say it again, or the
-/// call stays open for ever.
+/// A link may break just as the caller notifies the home that the call has ended. The caller must resend that, or the
+/// call stays open forever.
 #[test]
-fn a_call_that_is_given_up_between_answer_and_confirmation_ends() {
+fn a_call_abandoned_between_reply_and_confirmation_ends() {
     rage(
         MAJORITY_AND_CLOCKS,
         &[
@@ -485,7 +481,7 @@ fn a_call_that_is_given_up_between_answer_and_confirmation_ends() {
 /// When a snapshot names an element that was popped for a call, the node must check whether its caller has dropped that
 /// call.
 #[test]
-fn an_element_taken_for_a_dropped_blocked_pop_goes_back_also_when_a_snapshot_says_so() {
+fn a_pop_for_a_dropped_waiter_is_requeued_when_learned_from_a_snapshot() {
     rage(
         ANY,
         &[
@@ -517,9 +513,9 @@ fn an_element_taken_for_a_dropped_blocked_pop_goes_back_also_when_a_snapshot_say
     );
 }
 
-/// A claim that two homes carry out must not cost the blocked pop its place in the line.
+/// A claim that two homes execute must not cost the blocking pop its queue position.
 #[test]
-fn a_blocked_pop_whose_claim_two_homes_carried_out_keeps_its_place() {
+fn a_blocked_pop_whose_claim_two_homes_executed_keeps_its_position() {
     rage(
         MAJORITY_AND_CLOCKS,
         &[
@@ -565,10 +561,9 @@ fn a_blocked_pop_whose_claim_two_homes_carried_out_keeps_its_place() {
     );
 }
 
-/// A caller without a majority has said that it needs no answer any more, and learns only from a snapshot what was
-/// popped for it.
+/// A caller without a majority has withdrawn its call, and learns only from a snapshot what was popped for it.
 #[test]
-fn an_element_popped_for_a_refused_call_is_not_lost_when_only_a_snapshot_tells_of_it() {
+fn a_pop_for_a_refused_call_is_not_lost_when_learned_from_a_snapshot() {
     rage(
         MAJORITY,
         &[

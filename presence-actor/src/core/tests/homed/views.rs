@@ -1,7 +1,7 @@
-//! Who serves when nodes do not see the same: with broken links, stopped processes, slow links, splits and joiners.
+//! Leases under diverging views: broken links, paused processes, slow links, partitions and joiners.
 //!
-//! Two dangers stand against each other. Two homes may serve one key at a time, or one that has not learned what the
-//! other did; and none may serve at all though enough nodes could agree. Each test is for one of them.
+//! Each test checks either safety or liveness. Safety: a key never has two serving homes, and a new home knows what its
+//! predecessor did. Liveness: some home serves whenever enough nodes can agree.
 
 use std::collections::VecDeque;
 
@@ -15,15 +15,15 @@ use crate::dot::Owner;
 use crate::limits::SPENT_HOLD;
 use crate::wire::Frame;
 
-/// Milliseconds that a frame takes on a slow link: there and back is longer than a gossip round.
+/// One-way latency of a slow link, in milliseconds. A round trip takes longer than a gossip round.
 const SLOW_MS: u64 = 120;
 
 fn answered(calls: &mut [Call]) -> usize {
     calls.iter_mut().filter_map(Call::outcome).count()
 }
 
-/// A node must not leave its view when a link breaks. Otherwise a node that talks to both sides would promise itself to
-/// two homes.
+/// A node must not leave its view when a link breaks. Otherwise a node that is linked to both sides would grant leases
+/// to two homes.
 #[test]
 fn one_broken_link_does_not_make_two_homes_while_a_third_talks_to_both() {
     let mut world = World::new(3);
@@ -56,13 +56,13 @@ fn one_broken_link_of_three_does_not_stop_the_majority() {
     assert!(answered(&mut calls) > 0, "none of {} answered in 5 s though 1 talks to both", calls.len());
 }
 
-/// A home that goes on without a silent node must not wait for that node again before each command.
+/// A home that continues without an unresponsive node must not wait for that node again before each command.
 #[test]
-fn a_home_that_goes_on_without_a_stopped_node_serves_all_commands() {
+fn a_home_that_continues_without_a_paused_node_serves_all_commands() {
     let mut world = World::new(3);
     let name = world.key_of(0);
     world.settle();
-    // 2 is stopped: its link stands, nothing comes from it, it is Up for the others.
+    // Node 2 is paused: its links stay up, it sends nothing, and the others consider it Up.
     let mut calls: Vec<Call> = Vec::new();
     for _ in 0..25 {
         world.now = world.now.plus_ms(ROUND_MS);
@@ -74,12 +74,12 @@ fn a_home_that_goes_on_without_a_stopped_node_serves_all_commands() {
     assert!(done >= calls.len() - 2, "{done} of {} in 5 s", calls.len());
 }
 
-/// All frames take their time from node to node.
+/// Links that delay every frame.
 #[derive(Default)]
 struct SlowLinks(VecDeque<(WallMs, Sent)>);
 
 impl SlowLinks {
-    /// What nodes have to say leaves them, and what left them long enough ago arrives.
+    /// Queues the nodes' pending frames, and delivers those that are due.
     fn carry(&mut self, world: &mut World) {
         let due = world.now.plus_ms(SLOW_MS);
         for (from, to) in world.pairs() {
@@ -91,9 +91,9 @@ impl SlowLinks {
     }
 }
 
-/// With slow links a consent always comes after the next question, and must still count.
+/// On slow links a grant always arrives after the next lease request, and must still count.
 #[test]
-fn agreement_is_reached_when_there_and_back_takes_longer_than_a_gossip_round() {
+fn a_lease_is_granted_when_a_round_trip_takes_longer_than_a_gossip_round() {
     let mut world = with_majority(3);
     let name = world.key_of(0);
     world.settle();
@@ -113,14 +113,14 @@ fn agreement_is_reached_when_there_and_back_takes_longer_than_a_gossip_round() {
     assert!(done + 1 >= calls.len(), "{done} of {} answered in 6 s", calls.len());
 }
 
-/// Its home is stopped, and the others hold it for Down: the next home has popped the list's first element.
+/// The list's home is paused and marked Down, and the next home pops the first element.
 fn popped_while_home_is_stopped(world: &mut World) -> String {
     let name = key_where(|key| world.home(0, key) == 0 && world.home_among(&[1, 2], key) == 1);
     world.push(0, &name, &["a", "b"]);
     world.settle();
     world.until_serving(0, &[0, 1, 2]);
     world.rounds_of(&[0, 1, 2], 1);
-    // The links stand.
+    // The links stay up.
     for node in [1, 2] {
         world.believe(node, 0, false);
     }
@@ -136,19 +136,18 @@ fn popped_while_home_is_stopped(world: &mut World) -> String {
     name
 }
 
-/// A home whose process was stopped must not take fresh consents for a continuation of the old ones, and serve what it
-/// knew before the stop.
+/// A home that was paused must not treat new grants as a renewal of the old ones, and serve stale data.
 #[test]
-fn a_home_that_was_stopped_learns_what_was_taken_before_it_serves() {
+fn a_home_that_was_paused_catches_up_before_it_serves() {
     for mut world in [with_majority(3), World::new(3)] {
         let name = popped_while_home_is_stopped(&mut world);
-        // 0 goes on, and the others hear that it is there.
+        // Node 0 resumes, and the others mark it Up.
         for node in [1, 2] {
             world.believe(node, 0, true);
         }
         world.gossip_unheard(&[1, 2]);
         world.talk(&[1, 2]);
-        // Its timers fire at once. Questions and consents travel; operations are slower.
+        // Its timers fire at once. Lease requests and grants are delivered; operations are delayed.
         world.gossip_unheard(&[0]);
         let mut held = Vec::new();
         for _ in 0..2 {
@@ -166,9 +165,9 @@ fn a_home_that_was_stopped_learns_what_was_taken_before_it_serves() {
     }
 }
 
-/// Nodes that were given up after the grace time still count. Otherwise each side of a split would have a majority.
+/// Nodes that timed out after the grace period still count. Otherwise each side of a partition would have a majority.
 #[test]
-fn a_majority_is_not_had_by_both_sides_of_a_long_split() {
+fn only_one_side_of_a_long_partition_has_a_majority() {
     let mut world = with_majority(5);
     world.push(0, "q", &["a"]);
     world.rest();
@@ -179,11 +178,11 @@ fn a_majority_is_not_had_by_both_sides_of_a_long_split() {
     }
     let mut early = world.call(0, pop("q"));
     assert!(matches!(early.outcome(), Some(Err(Error::TryAgain(TryAgain::NoMajority { .. })))));
-    // The grace time is over.
+    // The grace period is over.
     for (a, b) in &across {
         world.gone_at(*a, *b);
     }
-    // Nor does a clock that is set ahead make a day of a moment.
+    // A clock jump does not end the hold either.
     world.now = world.now.plus_ms(2 * SPENT_HOLD.as_millis() as u64);
     world.rounds_of(&[0, 1, 2, 3, 4], 20);
     let mut calls = [world.call(0, pop("q")), world.call(2, pop("q"))];
@@ -192,7 +191,7 @@ fn a_majority_is_not_had_by_both_sides_of_a_long_split() {
     assert_ne!(got, [true, true], "delivered on both sides");
 }
 
-/// A node that has met no other yet would take itself for the home of every key, and has no data.
+/// A node that has met no peer yet has no data, and would consider itself the home of every key.
 #[test]
 fn a_joiner_does_not_serve_before_it_is_ready() {
     for home_requires in [HomeRequires::Any, HomeRequires::Majority] {
@@ -200,7 +199,7 @@ fn a_joiner_does_not_serve_before_it_is_ready() {
         let mut world = World::with(2, &limits);
         world.set(0, "lock", "held");
         world.settle();
-        // Started with seeds; nothing is heard of them yet.
+        // Started with seeds, which have not responded yet.
         let mut joiner = State::clustered(&member(2, 1), limits, world.now, 2);
         assert!(joiner.ready().is_none());
         let lock = HomedCommand::SetNx { key: key("lock"), value: key("mine"), seconds: None };
@@ -212,20 +211,20 @@ fn a_joiner_does_not_serve_before_it_is_ready() {
     }
 }
 
-/// A home must go on asking for consent while a command waits, however long.
+/// A home must keep requesting a lease for as long as a command waits.
 #[test]
-fn a_command_that_waited_long_is_carried_out_once_all_agree() {
+fn a_command_that_waited_long_is_executed_once_the_lease_is_granted() {
     let mut world = with_majority(3);
     let name = world.key_of(0);
     world.settle();
     let mut call = world.call(0, count(&name));
-    // The others are stopped for three seconds; they stay Up.
+    // The others are paused for three seconds, and stay Up.
     for _ in 0..15 {
         world.now = world.now.plus_ms(ROUND_MS);
         world.gossip_unheard(&[0]);
     }
     world.rounds_of(&[0, 1, 2], 30);
-    assert_eq!(call.outcome(), Some(Ok(Answer::Number(1))), "six seconds after all is well again");
+    assert_eq!(call.outcome(), Some(Ok(Answer::Number(1))), "six seconds after the others resumed");
 }
 
 /// A joiner that counted only the nodes that it has met would take a minority for a majority.
@@ -252,7 +251,7 @@ fn a_joiner_counts_those_that_are_down() {
 fn a_joiner_counts_those_that_it_never_met() {
     let mut world = with_majority(3);
     let limits = world.nodes[0].limits.clone();
-    // The two are stopped, and 2 has not noticed when the joiner comes.
+    // Both nodes are paused, and node 2 has not noticed yet when the joiner arrives.
     let joiner = world.add_knowing(member(3, 1), limits, &[2]);
     world.rounds_of(&[2, joiner], 40);
     for stopped in [0, 1] {
@@ -265,7 +264,7 @@ fn a_joiner_counts_those_that_it_never_met() {
     );
 }
 
-/// Who left before the joiner could meet it is not counted.
+/// A node that left before the joiner could meet it is not counted.
 #[test]
 fn a_joiner_does_not_count_those_that_left() {
     let mut world = with_majority(3);
@@ -285,9 +284,9 @@ fn a_joiner_does_not_count_those_that_left() {
     assert_eq!(world.nodes[joiner].homed.missing.len(), 0);
 }
 
-/// No other node has heard of the call, so it must not end after ten seconds as one that may have been carried out.
+/// No other node has received the call, so it must not time out after ten seconds with an unknown outcome.
 #[test]
-fn a_call_that_was_carried_out_nowhere_fails_when_the_majority_is_lost() {
+fn a_call_that_was_never_executed_fails_when_the_majority_is_lost() {
     let mut world = with_majority(3);
     for home in [0, 1] {
         let name = world.key_of(home);
@@ -310,9 +309,9 @@ fn a_call_that_was_carried_out_nowhere_fails_when_the_majority_is_lost() {
     }
 }
 
-/// A home that has not begun to carry out its own call knows that the call had no effect.
+/// A home that has not begun to execute its own call knows that the call had no effect.
 #[test]
-fn a_home_knows_that_it_has_not_carried_out_its_own_call() {
+fn a_home_knows_that_it_has_not_executed_its_own_call() {
     let mut world = World::new(3);
     let name = world.key_of(0);
     world.settle();
@@ -326,7 +325,7 @@ fn a_home_knows_that_it_has_not_carried_out_its_own_call() {
 
 /// An impossible expiry is refused by the node that was called, with its own error, and not by the home.
 #[test]
-fn a_wrong_life_is_refused_where_the_call_is_made() {
+fn an_invalid_expiry_is_rejected_on_the_calling_node() {
     let mut world = World::new(2);
     for home in [0, 1] {
         let name = key(&world.key_of(home));
@@ -338,8 +337,8 @@ fn a_wrong_life_is_refused_where_the_call_is_made() {
     }
 }
 
-/// The first node is cut off after it has carried out a call of its own that nobody else has heard of; the others, once
-/// they may, carry out the same for the second node; then all is well again. Returns what both callers were told.
+/// Node 0 is isolated and executes a call of its own. After failover the others execute the same command for node 1.
+/// Then the partition heals. Returns the results of both calls.
 fn carried_out_on_both_sides(
     world: &mut World,
     name: &str,
@@ -349,7 +348,7 @@ fn carried_out_on_both_sides(
     cut_off_and_carried_out_again(world, command(name), command(name))
 }
 
-/// The same, of a home that serves, and with a call of its own for each side.
+/// The same, for a home that already serves, and with a separate command for each side.
 fn cut_off_and_carried_out_again(
     world: &mut World,
     cut_off: HomedCommand,
@@ -358,13 +357,13 @@ fn cut_off_and_carried_out_again(
     world.isolate(0);
     let before = world.nodes[0].written();
     let mut first = world.call(0, cut_off);
-    assert!(world.nodes[0].written() > before && first.outcome().is_none(), "carried out, unconfirmed");
+    assert!(world.nodes[0].written() > before && first.outcome().is_none(), "executed, unconfirmed");
     for node in [1, 2] {
         world.believe(node, 0, false);
     }
     let mut second = world.call(1, of_others);
     world.rounds_of(&[1, 2], 20);
-    assert!(matches!(second.outcome(), Some(Ok(_))), "by those that are left");
+    assert!(matches!(second.outcome(), Some(Ok(_))), "the majority side executes it");
     for node in [1, 2] {
         world.believe(node, 0, true);
         world.link(0, node);
@@ -373,10 +372,10 @@ fn cut_off_and_carried_out_again(
     [first.outcome(), second.outcome()]
 }
 
-/// While a home is cut off, others may give the same answer. So what it carried out just before must not be confirmed
-/// when it comes back.
+/// While a home is isolated, the others may give the same reply. So a command that it executed just before must not be
+/// confirmed when it returns.
 #[test]
-fn what_was_carried_out_before_a_lapse_is_not_confirmed_after_it() {
+fn a_command_executed_before_a_lease_expired_is_not_confirmed_afterwards() {
     let mut world = with_majority(3);
     let name = key_where(|key| world.home(0, key) == 0 && world.home_among(&[1, 2], key) == 1);
     let lock = |name: &str| HomedCommand::SetNx { key: key(name), value: key("mine"), seconds: None };
@@ -384,9 +383,9 @@ fn what_was_carried_out_before_a_lapse_is_not_confirmed_after_it() {
     assert_eq!(told, [Some(Err(Error::OutcomeUnknown)), Some(Ok(Answer::Flag(true)))]);
 }
 
-/// The same, with an element that both sides had popped: it must not go back for the one and be given a third time.
+/// The same for an element that both sides popped: it must not be requeued and delivered again.
 #[test]
-fn an_element_that_was_popped_on_both_sides_is_given_once() {
+fn an_element_popped_on_both_sides_is_delivered_once() {
     let mut world = with_majority(3);
     let name = key_where(|key| world.home(0, key) == 0 && world.home_among(&[1, 2], key) == 1);
     world.push(0, &name, &["a"]);
@@ -396,17 +395,17 @@ fn an_element_that_was_popped_on_both_sides_is_given_once() {
     assert_eq!(world.elements(0, &name).len(), 0, "it was given to 1");
 }
 
-/// A home whose clock is ahead sets a lock that nobody else hears of; the others, whose clocks are right, give it to
-/// the second node. Returns what both callers were told.
+/// An isolated home whose clock is ahead sets a lock. The others, whose clocks are correct, grant the lock to node 1.
+/// Returns the results of both calls.
 fn given_away_while_a_home_ahead_was_cut_off(world: &mut World, name: &str) -> [Option<Result<Answer>>; 2] {
     let lock = |who: &str| HomedCommand::SetNx { key: key(name), value: key(who), seconds: Some(300) };
     cut_off_and_carried_out_again(world, lock("lapsed"), lock("granted"))
 }
 
-/// A home whose clock is ahead writes just before it is cut off. Its stamp must not win over what the others grant
-/// meanwhile, or a caller is told that it has a lock that it does not have.
+/// A home whose clock is ahead writes just before it is isolated. Its timestamp must not win over the lock that the
+/// others grant meanwhile, or a caller would believe that it holds a lock that it does not.
 #[test]
-fn a_lock_that_was_granted_is_not_taken_by_what_a_home_ahead_wrote_before_it_lapsed() {
+fn a_granted_lock_is_not_overwritten_by_a_former_home_with_a_fast_clock() {
     for ahead_ms in [0, 3_000, 50_000, 3_600_000] {
         let mut world = with_majority(3);
         let name = key_where(|key| world.home(0, key) == 0 && world.home_among(&[1, 2], key) == 1);
@@ -419,9 +418,9 @@ fn a_lock_that_was_granted_is_not_taken_by_what_a_home_ahead_wrote_before_it_lap
     }
 }
 
-/// The same when the home hears of a time ahead only after the others have agreed that it serves.
+/// The same when the home's clock jumps only after its lease was granted.
 #[test]
-fn a_home_writes_under_no_later_stamp_than_the_others_have_agreed_to() {
+fn a_home_writes_no_timestamp_beyond_its_lease() {
     let mut world = with_majority(3);
     let name = key_where(|key| world.home(0, key) == 0 && world.home_among(&[1, 2], key) == 1);
     world.until_serving(0, &[0, 1, 2]);
@@ -431,9 +430,9 @@ fn a_home_writes_under_no_later_stamp_than_the_others_have_agreed_to() {
     assert_eq!(world.everywhere(&name).as_deref(), Some("granted"));
 }
 
-/// What homes write keeps its order, and no clock runs away, however often the view changes.
+/// The writes of successive homes stay ordered, and no clock drifts ahead, however often the view changes.
 #[test]
-fn stamps_of_homes_do_not_run_ahead_while_views_change() {
+fn timestamps_do_not_drift_ahead_while_views_change() {
     let mut world = with_majority(3);
     let name = world.key_of(1);
     for _ in 0..40 {
@@ -452,10 +451,10 @@ fn stamps_of_homes_do_not_run_ahead_while_views_change() {
     assert!(ahead <= 3_000, "{ahead} ms");
 }
 
-/// Consents are not renewed while nobody calls. Where messages take longer than the last consents still hold, a call
-/// must be confirmed all the same: no node was cut off.
+/// Grants are not renewed while there are no calls. A call must still be confirmed if its frames take longer than the
+/// remaining grants last, because no node was partitioned.
 #[test]
-fn a_call_after_a_while_without_one_is_confirmed_though_consents_were_about_to_run_out() {
+fn a_call_after_an_idle_period_is_confirmed_although_the_grants_were_expiring() {
     for idle_rounds in 0..20 {
         let mut world = with_majority(3);
         world.until_serving(0, &[0, 1, 2]);
@@ -472,14 +471,14 @@ fn a_call_after_a_while_without_one_is_confirmed_though_consents_were_about_to_r
     }
 }
 
-/// A home, node 0, carries out a call of node 2 and is not heard; then node 1 is the key's home and carries it out too,
-/// after `before`. Node 2 has heard of both operations, of the first home's last, and not yet what comes of them.
-/// Returns the call, and that word of node 1.
+/// Node 0 executes a call of node 2, but its frames are delayed. Node 1 becomes the home and, after `before`, executes
+/// the call too. Node 2 receives both operations, node 0's last, and no confirmation. Returns the call and node 1's
+/// confirmations.
 fn carried_out_by_two(world: &mut World, command: HomedCommand, before: impl FnOnce(&mut World)) -> (Call, Vec<Sent>) {
     world.until_serving(0, &[0, 1, 2]);
     let (call, written) = (world.call(2, command), world.nodes[0].written());
     world.hand_over(2, 0);
-    assert!(world.nodes[0].written() > written, "it is carried out");
+    assert!(world.nodes[0].written() > written, "the call is executed");
     let unheard = world.take_sent(0, 2);
     world.cut(0, 1);
     for node in [1, 2] {
@@ -500,14 +499,14 @@ fn carried_out_by_two(world: &mut World, command: HomedCommand, before: impl FnO
             words.extend(held_back);
         }
     }
-    assert!(!words.is_empty(), "it is carried out again");
+    assert!(!words.is_empty(), "the call is executed again");
     for sent in &unheard {
         world.hand(sent);
     }
     (call, words)
 }
 
-/// All hear each other again.
+/// Reconnects all nodes and lets them settle.
 fn heal_all(world: &mut World) {
     world.link(0, 1);
     for node in [1, 2] {
@@ -516,10 +515,9 @@ fn heal_all(world: &mut World) {
     (0..3).for_each(|_| world.rest());
 }
 
-/// The next home says that enough nodes have what it wrote. That is not about what the silent home wrote: one number
-/// would be given twice.
+/// The next home's confirmation does not cover the former home's write. Otherwise one number would be returned twice.
 #[test]
-fn the_word_of_a_home_counts_for_what_it_wrote_itself() {
+fn a_confirmation_covers_only_the_write_of_the_home_that_sent_it() {
     let mut world = with_majority(3);
     let name = key_where(|key| world.home(0, key) == 0 && world.home_among(&[1, 2], key) == 1);
     let mut first = None;
@@ -536,9 +534,9 @@ fn the_word_of_a_home_counts_for_what_it_wrote_itself() {
     world.assert_at_rest();
 }
 
-/// The same, of elements: the one that was not given goes back.
+/// The same for pops: the element that was not delivered is requeued.
 #[test]
-fn of_two_elements_that_two_homes_took_for_one_call_one_goes_back() {
+fn of_two_elements_popped_by_two_homes_for_one_call_one_is_requeued() {
     let mut world = with_majority(3);
     let name = key_where(|key| world.home(0, key) == 0 && world.home_among(&[1, 2], key) == 1);
     world.push(0, &name, &["a"]);
@@ -556,7 +554,7 @@ fn of_two_elements_that_two_homes_took_for_one_call_one_goes_back() {
     world.assert_at_rest();
 }
 
-/// The same, of one element that both took: it is given once, or goes back once.
+/// The same when both popped the same element: it is delivered once or requeued once.
 #[test]
 fn one_element_that_two_homes_took_for_one_call_is_not_lost() {
     for confirmed in [true, false] {
@@ -582,15 +580,14 @@ fn one_element_that_two_homes_took_for_one_call_is_not_lost() {
     }
 }
 
-/// A home, node 0, pops an element for a call of node 2, which hears of it; that home dies before it has said whether
-/// enough nodes have it.
+/// Node 0 pops an element for node 2, which receives the pop. Node 0 dies before it confirms the pop.
 fn popped_by_a_home_that_dies(world: &mut World, name: &str) -> Call {
     world.push(0, name, &["a"]);
     world.settle();
     world.until_serving(0, &[0, 1, 2]);
     let (call, written) = (world.call(2, pop(name)), world.nodes[0].written());
     world.hand_over(2, 0);
-    assert!(world.nodes[0].written() > written, "it is carried out");
+    assert!(world.nodes[0].written() > written, "the call is executed");
     let said = world.take_sent(0, 2);
     for sent in &said {
         world.hand(sent);
@@ -602,7 +599,7 @@ fn popped_by_a_home_that_dies(world: &mut World, name: &str) -> Call {
     call
 }
 
-/// A home that is the caller's own node must also say what it thinks of what another home has written.
+/// A caller that becomes the home must also resolve a call that another home has executed.
 #[test]
 fn a_call_whose_caller_becomes_its_home_ends() {
     let mut world = with_majority(3);
@@ -611,12 +608,12 @@ fn a_call_whose_caller_becomes_its_home_ends() {
     world.rounds_of(&[1, 2], 20);
     assert_eq!(call.outcome(), Some(Err(Error::TryAgain(TryAgain::NoAnswer))));
     world.rounds_of(&[1, 2], 20);
-    assert_eq!(world.elements(1, &name), ["a"], "it is back");
+    assert_eq!(world.elements(1, &name), ["a"], "the element was requeued");
 }
 
-/// A home refuses a call that another has already carried out. It must be asked again, or its word on that never comes.
+/// A home refuses a call that another has already executed. The call must be resent, or it is never resolved.
 #[test]
-fn a_call_that_its_next_home_refuses_is_asked_again() {
+fn a_call_that_its_next_home_refuses_is_resent() {
     let mut world = with_majority(3);
     let name = key_where(|key| world.home(0, key) == 0 && world.home_among(&[1, 2], key) == 1);
     let mut call = popped_by_a_home_that_dies(&mut world, &name);
@@ -626,5 +623,5 @@ fn a_call_that_its_next_home_refuses_is_asked_again() {
     world.rounds_of(&[1, 2], 20);
     assert_eq!(call.outcome(), Some(Err(Error::TryAgain(TryAgain::NoAnswer))));
     world.rounds_of(&[1, 2], 20);
-    assert_eq!(world.elements(1, &name), ["a"], "it is back");
+    assert_eq!(world.elements(1, &name), ["a"], "the element was requeued");
 }

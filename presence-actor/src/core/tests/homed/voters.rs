@@ -1,4 +1,4 @@
-//! Majorities of named voters, whoever else comes and goes.
+//! Majorities of named voters, which are unaffected by other nodes joining or failing.
 
 use super::*;
 use crate::core::homed::quorum::ForgetError;
@@ -9,7 +9,7 @@ fn limits() -> Limits {
     Limits { home_requires: HomeRequires::Majority, voters, ..Limits::default() }
 }
 
-/// Three voters, and game servers besides.
+/// Three voters and `others` game servers.
 fn fleet(others: usize) -> World {
     let mut world = World::with(3 + others, &limits());
     world.rest();
@@ -45,9 +45,9 @@ fn many_game_servers_are_no_majority_without_voters() {
     assert_eq!(refused, Some(Err(Error::TryAgain(TryAgain::NoVoters { up: 1, voters: 3 }))));
 }
 
-/// What 0 and 1 had confirmed, 1 has forgotten: with 2, which never heard of it, it would give the same ticket again.
+/// Node 1 has lost what it confirmed with 0. With node 2, which never received it, it would repeat a ticket.
 #[test]
-fn a_voter_that_was_restarted_votes_once_it_knows_what_the_others_know() {
+fn a_restarted_voter_votes_only_after_it_has_caught_up() {
     let mut world = fleet(0);
     world.down(2);
     assert_eq!(ticket(&mut world, 0, &[0, 1]), Some(Ok(Answer::Number(1))));
@@ -56,7 +56,7 @@ fn a_voter_that_was_restarted_votes_once_it_knows_what_the_others_know() {
     world.restart_knowing(1, &[2]);
     world.rounds_of(&[1, 2], 30);
     for node in [1, 2] {
-        assert!(!matches!(ticket(&mut world, node, &[1, 2]), Some(Ok(_))), "n{node} served without the one that knows");
+        assert!(!matches!(ticket(&mut world, node, &[1, 2]), Some(Ok(_))), "n{node} served without the last ticket");
     }
     let (former, now) = (member(1, 1), world.now);
     world.nodes[0].handle_member_gone(&former, headcount_cluster::GoneReason::Superseded, now);
@@ -98,7 +98,7 @@ fn while_voters_differ_both_majorities_are_needed() {
 }
 
 #[test]
-fn a_node_that_is_written_off_counts_no_more() {
+fn a_forgotten_node_no_longer_counts_towards_the_majority() {
     let mut world = with_majority(4);
     world.rest();
     assert_eq!(world.nodes[0].forget_node(&member(3, 1).node), Err(ForgetError::Up));
