@@ -18,7 +18,7 @@ use super::Answer;
 use crate::blob::Blob;
 use crate::element::ElementKey;
 
-/// The call that an operation answers, and the answer.
+/// The call for which an operation was written, and its reply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Answered {
     pub(crate) caller: Origin,
@@ -74,13 +74,13 @@ impl AnsweredCalls {
         }
     }
 
-    /// Whether anybody is known to have answered a call.
+    /// Whether any home node is known to have executed a call.
     pub(crate) fn has(&self, caller: Origin, number: u64) -> bool {
         let answers = |of: &OfCaller| of.calls.range((number, Origin(0))..=(number, Origin(u64::MAX))).next().is_some();
         self.callers.get(&caller).is_some_and(answers)
     }
 
-    /// Whether a home is known to have answered a call.
+    /// Whether the given home node is known to have executed a call.
     pub(crate) fn has_of(&self, caller: Origin, number: u64, home: Origin) -> bool {
         self.callers.get(&caller).is_some_and(|of| of.calls.contains_key(&(number, home)))
     }
@@ -97,7 +97,7 @@ impl AnsweredCalls {
         caller.calls.retain(|(number, _), record| *number > settled || record.taken.is_some());
     }
 
-    /// Drops the records that a caller has settled and applied.
+    /// Drops the records that a caller has acknowledged and applied.
     pub(crate) fn let_go(&mut self, caller: Origin, has_applied: impl Fn(Dot) -> bool) {
         if let Some(OfCaller { calls, settled }) = self.callers.get_mut(&caller) {
             calls.retain(|(number, _), record| *number > *settled || !has_applied(record.dot));
@@ -134,7 +134,7 @@ impl AnsweredCalls {
         self.callers.keys().copied().collect()
     }
 
-    /// The number of records of the callers that match `of`.
+    /// The number of records of the callers that match the filter.
     pub(crate) fn count(&self, of: impl Fn(Origin) -> bool) -> usize {
         self.callers.iter().filter(|(caller, _)| of(**caller)).map(|(_, caller)| caller.calls.len()).sum()
     }

@@ -43,7 +43,7 @@ pub(crate) struct TakenElements {
 
 impl TakenElements {
     /// Records a pop or its outcome, and returns whether there was room. Evicts the oldest elements, except those for
-    /// which `kept` returns true.
+    /// which the predicate returns true.
     pub(crate) fn note(&mut self, element: ElementKey, take: Take, kept: impl Fn(ElementKey) -> bool) -> bool {
         let takes = self.takes.entry(element).or_default();
         if takes.is_empty() {
@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn elements_that_had_to_stay_are_forgotten_when_they_may_be() {
+    fn pinned_elements_are_evicted_once_they_are_unpinned() {
         let mut taken = TakenElements::default();
         let by = Origin(1);
         let mut note = |n: usize, is_kept: bool| {

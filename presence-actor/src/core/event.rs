@@ -1,4 +1,4 @@
-//! What the core tells its shell.
+//! Events that the core emits to its shell.
 
 use bytes::Bytes;
 use headcount_cluster::{GoneReason, NodeId, Origin};
@@ -7,43 +7,43 @@ use super::notices::Memory;
 use super::peer::fleet::Shortfall;
 use super::peer::readiness::ReadyBy;
 
-/// What the core wants its shell to know or to do.
+/// A notification or instruction from the core to its shell.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StateEvent {
-    /// This node has all that the cluster knew when it joined.
+    /// This node has loaded all data that the cluster had when it joined.
     Ready(ReadyBy),
-    /// A peer says that this origin is Gone, or no membership has known it for the grace time: the
-    /// membership must not take it back.
+    /// A peer reports that this origin is Gone, or it has not been a member for the grace period. The
+    /// membership layer must not readmit it.
     DeclareGone(Origin, GoneReason),
-    /// This node has no peer to compare its clock with, and acts on it from now on.
+    /// This node has no peer to compare its clock with, and trusts it from now on.
     ClockAssumed,
-    /// A peer's clock is further ahead than ours follows.
+    /// A peer's clock is too far ahead for the local logical clock to follow.
     ClockAhead {
         /// The peer.
         peer: Origin,
         /// By how many milliseconds.
         ahead_ms: u64,
     },
-    /// How full this node is has changed.
+    /// This node's memory pressure has changed.
     Memory {
-        /// How full it is now.
+        /// The new level.
         memory: Memory,
-        /// What its keys and rows are accounted for.
+        /// The accounted size of its keys and entries, in bytes.
         used: usize,
-        /// The cap.
+        /// The limit, in bytes.
         limit: usize,
     },
-    /// A majority, where one is required, was lost or is there again.
+    /// A required majority was lost or regained.
     Majority {
-        /// Whether it is lacking.
+        /// Whether it was lost.
         lacks: bool,
-        /// How many nodes it is more than half of.
+        /// The number of nodes, of which more than half are required.
         of: usize,
         /// Whether only voters count.
         of_voters: bool,
-        /// Those that it lacks because they are not Up.
+        /// The nodes that are missing from it because they are not Up.
         absent: Vec<NodeId>,
-        /// Voters that are Up and do not know enough to vote.
+        /// Voters that are Up but have not caught up enough to vote.
         behind: Vec<NodeId>,
     },
     /// A peer's configuration names other voters.
@@ -51,44 +51,44 @@ pub enum StateEvent {
         /// The peer.
         peer: NodeId,
     },
-    /// A peer older than 0.1.2 was not sent a message, and its subscribers are told that it is missing. Said once
+    /// A peer older than 0.1.2 was not sent a message, and its subscribers are notified of the gap. Reported once
     /// for each link.
     MessageTooLong {
         /// The peer.
         peer: NodeId,
-        /// The length of the message.
+        /// The length of the message, in bytes.
         bytes: usize,
-        /// The longest that the peer takes.
+        /// The maximum length that the peer accepts, in bytes.
         limit: usize,
     },
-    /// This node serves as a home without these, which hold the same view and do not answer.
+    /// This node serves as a home node without some nodes of its view, which do not respond.
     ServesWithout {
-        /// The silent nodes.
+        /// The unresponsive nodes.
         silent: Vec<NodeId>,
     },
-    /// This node joins and has not met all that it was told of.
+    /// This node is joining and has not yet contacted all nodes that a ready peer listed.
     StillJoining {
-        /// The nodes that it has not met.
+        /// The nodes that it has not contacted.
         waits_for: Vec<NodeId>,
     },
-    /// This node has met too few of its fleet to be ready.
+    /// This node is not ready because it lacks its startup quorum.
     WaitsForFleet(Shortfall),
-    /// These keepers have been absent for some seconds; none, when all are back.
+    /// These persistent nodes have been absent for some seconds. Empty when all have returned.
     KeepersAbsent(Vec<NodeId>),
-    /// This node joins, and has no link to some that are Up.
+    /// This node is joining and has no link to some nodes that are Up.
     Unlinked {
-        /// Those.
+        /// The nodes without a link.
         peers: Vec<NodeId>,
     },
-    /// The background comparison has found a row that a peer lacks or stores differently. This node merges a snapshot
-    /// of that peer.
+    /// The background comparison has found an entry that a peer lacks or stores differently. This node merges a
+    /// snapshot of that peer.
     ReplicasDiffer {
         /// The peer.
         peer: NodeId,
-        /// The key of the row.
+        /// The key of the entry.
         key: Bytes,
     },
-    /// The comparison has gone over all rows since the last difference, and found none.
+    /// The comparison has scanned all entries since the last difference, and found none.
     ReplicasAgree,
     /// A peer's snapshot exceeds `snapshot_bytes`, so this node cannot catch up. Reported once, until one fits.
     SnapshotTooLarge {
@@ -100,9 +100,9 @@ pub enum StateEvent {
         /// How many.
         count: usize,
     },
-    /// A peer knows more of this node's own stream than this node has written: two processes share an incarnation.
+    /// A peer has acknowledged operations that this node never wrote: two processes share an incarnation.
     IdentityReused {
-        /// The peer that says so.
+        /// The peer that reported it.
         peer: Origin,
     },
 }

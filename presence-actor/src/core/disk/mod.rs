@@ -2,7 +2,7 @@
 //!
 //! A node reads its file before it contacts any peer. It then behaves like a replica that was disconnected for a while,
 //! and the merge rules decide what is kept. Those rules need metadata that is normally garbage collected, so collection
-//! pauses while a *keeper* (a persistent node) is absent.
+//! pauses while a persistent node (one with a data file) is absent.
 //!
 //! `checkpoint` writes the start of a file, and `restore` reads a file.
 
@@ -29,9 +29,9 @@ pub(super) struct Disk {
     taken_at: Age,
     /// When the shell took the last journal that is now on disk.
     saved_at: Age,
-    /// Keepers that are absent, or have returned with data that this node still lacks.
+    /// Persistent nodes that are absent, or have returned with data that this node still lacks.
     awaited: BTreeSet<NodeId>,
-    /// Since when `awaited` has been non-empty.
+    /// Since when any persistent node has been awaited.
     absent_since: Option<Age>,
     /// Whether a file or node that has not been merged yet may have later deadlines or more counter increments.
     pub(super) awaits_files: bool,
@@ -79,7 +79,7 @@ impl State {
         }
     }
 
-    /// Registers this node once it is a keeper, and tracks absent keepers.
+    /// Registers this node as persistent once it qualifies, and tracks absent persistent nodes.
     pub(super) fn attend_keepers(&mut self, now: WallMs) {
         if self.is_keeper() {
             self.replica.enlist(now);
@@ -104,7 +104,7 @@ impl State {
         }
     }
 
-    /// Whether a keeper is absent, or has returned with data that this node still lacks.
+    /// Whether a persistent node is absent, or has returned with data that this node still lacks.
     pub fn lacks_files(&self) -> bool {
         !self.disk.awaited.is_empty()
     }

@@ -1,21 +1,20 @@
 //! View leases: when a home node may serve.
 //!
-//! A home node serves only with the *consent* of every other node in its view, given within the last second. A
-//! consenting node *promises* not to consent to another view for somewhat longer than that, except to nodes that have
-//! left the old view themselves. So two views that share a node are never served at the same time, whatever each node
+//! A home node serves only while it holds a *lease* from every other node in its view, granted within the last second.
+//! For somewhat longer than that, the granting node grants no lease for another view, except to nodes that have left
+//! the old view themselves. So two views that share a node are never served at the same time, whatever each node
 //! believes.
 //!
-//! A consent carries its sender's version vector. The home node waits until it has applied everything these vectors
+//! A grant carries its sender's version vector. The home node waits until it has applied everything these vectors
 //! cover, so it has seen the previous home node's writes. Writes of a former home node that were never replicated have
 //! earlier timestamps ([`stamps`](super::stamps)).
 //!
 //! Among connected nodes, a view change waits for no timer. A home node first confirms the commands it has executed,
-//! then releases the promises it holds by requesting the new view. A node that had to refuse consents as soon as it
-//! can.
+//! then releases its leases by requesting the new view. A node that had to deny a request grants it as soon as it can.
 //!
-//! Time is measured both in gossip rounds and by the wall clock. A lease is used only while it is valid by both, and a
-//! promise ends only when it has expired by both, because a clock adjustment or a paused process affects just one of
-//! them.
+//! Time is measured both in gossip rounds and by the wall clock. The holder uses a lease only while it is valid by
+//! both, and the granting node is bound until it has expired by both, because a clock adjustment or a paused process
+//! affects just one of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,19 +29,19 @@ use crate::home_requires::HomeRequires;
 use crate::limits::SPENT_HOLD;
 use crate::wire::{Frame, WireVector};
 
-/// How long a consent is valid.
+/// How long the holder may use a lease.
 const LEASE: Span = Span { rounds: 5, ms: 1_000 };
-/// How long a consenting node keeps its promise.
+/// How long a grant binds the granting node.
 const PROMISE: Span = Span { rounds: 8, ms: 1_600 };
-/// Gossip rounds after which a consent that is still needed is renewed.
+/// Gossip rounds after which a lease that is still needed is renewed.
 const REFRESH_ROUNDS: u64 = 2;
-/// Gossip rounds without a command after which consents are no longer renewed.
+/// Gossip rounds without a command after which leases are no longer renewed.
 const IDLE_ROUNDS: u64 = 10;
 /// How long to wait for unresponsive nodes, if [`HomeRequires`] allows serving without them.
 const PATIENCE: Span = Span { rounds: 2, ms: 2_000 };
 /// The minimum range of timestamps that a home node needs beyond those of earlier views: one millisecond's worth.
 const MORE_STAMPS: u64 = 1 << 16;
-/// Milliseconds within which a request for consent is not repeated in the same round.
+/// Milliseconds within which a lease request is not repeated in the same round.
 const QUESTION_MS: u64 = 100;
 
 #[derive(Debug, Clone, Copy)]
@@ -59,18 +58,18 @@ struct Moment {
 }
 
 impl Moment {
-    /// Whether it is certainly less than `span` ago.
+    /// Whether it is certainly less than the given period ago.
     fn is_within(self, span: Span, now: Self) -> bool {
         now.round - self.round < span.rounds && now.at >= self.at && now.at.since_ms(self.at) < span.ms
     }
 
-    /// Whether it is certainly more than `span` ago. If the clock was set back, only the rounds count.
+    /// Whether it is certainly more than the given period ago. If the clock was set back, only the rounds count.
     fn is_before(self, span: Span, now: Self) -> bool {
         now.round - self.round >= span.rounds && (now.at < self.at || now.at.since_ms(self.at) >= span.ms)
     }
 }
 
-/// This node's request for consent.
+/// A lease request that this node sent.
 #[derive(Debug, Clone, Copy)]
 struct Question {
     asked: Moment,
@@ -78,7 +77,7 @@ struct Question {
     until: Hlc,
 }
 
-/// Another node's request for consent, and when it arrived.
+/// Another node's lease request, and when it arrived.
 #[derive(Debug, Clone, Copy)]
 struct Proposal {
     number: u64,
@@ -90,17 +89,17 @@ struct Proposal {
 /// The leases that this node holds and has granted.
 #[derive(Debug, Default)]
 pub(crate) struct Agreement {
-    /// The view that is being agreed on.
+    /// The view for which leases are requested.
     view: u64,
-    /// The request to which each node has consented.
+    /// The request that each node has granted.
     consents: BTreeMap<Origin, Question>,
-    /// When each node last answered, whether it consented or not.
+    /// When each node last responded, whether with a grant or a denial.
     answered: BTreeMap<Origin, Moment>,
-    /// The nodes whose last response was a refusal.
+    /// The nodes whose last response was a denial.
     dissent: BTreeSet<Origin>,
     /// The version vector that must be applied before serving starts.
     to_know: BTreeMap<Origin, u64>,
-    /// Whether this node is serving. It had applied `to_know` when it started.
+    /// Whether this node is serving. It had applied the required version vector when it started.
     serving: bool,
     /// How many times serving has stopped.
     lapses: u64,
@@ -109,17 +108,17 @@ pub(crate) struct Agreement {
     last_question: u64,
     /// The last request that was sent under a different view.
     last_of_other_view: u64,
-    /// Since when this node has been waiting for missing consents.
+    /// Since when this node has been waiting for missing grants.
     sought_since: Option<Moment>,
     /// The last gossip round in which a command needed the lease.
     needed_in: Option<u64>,
-    /// For each node, the view to which this node has consented, and when.
+    /// For each node, the view for which this node has granted it a lease, and when.
     promises: BTreeMap<Origin, (u64, Moment)>,
-    /// The last request of each node, if this node refused it.
+    /// The last request of each node, if this node denied it.
     refused: BTreeMap<Origin, Proposal>,
-    /// When this node last requested promises or turned a call away. Both make other nodes wait for its next view.
+    /// When this node last requested leases or rejected a call. Both make other nodes wait for its next view.
     kept_waiting: Option<Moment>,
-    /// The consents to the previous view, kept while calls executed under it are being confirmed.
+    /// The leases for the previous view, kept while calls executed under it are being confirmed.
     handing_over: Option<BTreeMap<Origin, Question>>,
     stamps: Stamps,
 }
@@ -130,7 +129,7 @@ impl Agreement {
         self.lapses
     }
 
-    /// Discards a peer's refused request, because its link is new or closed.
+    /// Discards a peer's denied request, because its link is new or closed.
     pub(super) fn forget_question_of(&mut self, peer: Origin) {
         self.refused.remove(&peer);
     }
@@ -140,7 +139,7 @@ impl Agreement {
         self.view == view
     }
 
-    /// Whether a node's consent is still valid and allows timestamps later than those of earlier views.
+    /// Whether a node's grant is still valid and allows timestamps later than those of earlier views.
     fn is_consented_by(&self, origin: Origin, now: Moment) -> bool {
         let used = self.stamps.used_before(self.view);
         self.consents.get(&origin).is_some_and(|to| to.asked.is_within(LEASE, now) && to.until > used)
@@ -181,7 +180,7 @@ impl State {
     /// Reports the unresponsive nodes that this home node is serving without.
     fn tell_silent(&mut self, now: WallMs) {
         let (moment, agreement) = (self.moment(now), &self.homed.agreement);
-        // A node that refused, or whose consent has just run out, is healthy.
+        // A node that denied the request, or whose grant has just expired, is healthy.
         let answers = |origin| agreement.answered.get(origin).is_some_and(|at| !at.is_before(PATIENCE, moment));
         let silent = self.view().nodes.iter().filter(|(origin, _)| **origin != self.origin() && !answers(*origin));
         let silent: Vec<NodeId> = silent.map(|(_, node)| node.clone()).collect();
@@ -190,7 +189,7 @@ impl State {
         }
     }
 
-    /// How many nodes in the view have no valid consent, or `None` if this node is not in its own view.
+    /// How many nodes in the view have not granted a valid lease, or `None` if this node is not in its own view.
     fn misses_consents(&self, now: WallMs) -> Option<usize> {
         let (moment, agreement) = (self.moment(now), &self.homed.agreement);
         let agrees = |origin: &Origin| agreement.is_consented_by(*origin, moment);
@@ -207,7 +206,8 @@ impl State {
         let moment = self.moment(now);
         let patience_is_over = agreement.sought_since.is_some_and(|since| since.is_before(PATIENCE, moment));
         let enough = match self.limits.home_requires {
-            // A node that refuses has a different view, and may serve under it or have granted a lease for it.
+            // A node that denies the request has a different view, and may serve under it or have granted a lease for
+            // it.
             HomeRequires::Any => missing == 0 || patience_is_over && agreement.dissent.is_empty(),
             HomeRequires::Majority => {
                 let agrees = |origin, peer: &Peer| {
@@ -221,7 +221,7 @@ impl State {
             && !self.is_promised_elsewhere(self.origin(), self.view_number(), now)
     }
 
-    /// Whether a node other than `to` may still be serving under a different view to which this node consented.
+    /// Whether a node other than `to` may still be serving under a different view for which this node granted a lease.
     fn is_promised_elsewhere(&self, to: Origin, view: u64, now: WallMs) -> bool {
         let moment = self.moment(now);
         let promises = &self.homed.agreement.promises;
@@ -230,10 +230,10 @@ impl State {
             .any(|(other, (promised, at))| *other != to && *promised != view && !at.is_before(PROMISE, moment))
     }
 
-    /// Requests consent from the view because a command needs it, unless a request was just sent.
+    /// Requests leases from the view because a command needs them, unless a request was just sent.
     pub(super) fn seek_agreement(&mut self, now: WallMs) {
         if self.needs_confirmation() && !self.is_kept_fresh() {
-            // The consents could expire before the commands executed under them are confirmed.
+            // The leases could expire before the commands executed under them are confirmed.
             self.homed.agreement.consents.clear();
         }
         self.homed.agreement.needed_in = Some(self.life.round());
@@ -250,7 +250,7 @@ impl State {
         if self.homed.agreement.handing_over.is_some() || self.has_stepped_down() {
             return;
         }
-        // A lapse must be detected before new consents hide it.
+        // A lapse must be detected before new grants hide it.
         self.may_serve(now);
         let is_complete = self.misses_consents(now) == Some(0);
         let (moment, view) = (self.moment(now), self.view_number());
@@ -273,7 +273,7 @@ impl State {
         }
     }
 
-    /// The latest timestamp that this node would write while a consent is valid. It is based on the local clock and is
+    /// The latest timestamp that this node would write while a lease is valid. It is based on the local clock and is
     /// later than the timestamps of earlier views.
     fn latest_stamp(&self, view: u64, now: WallMs) -> Hlc {
         // The lease is added to the wall clock. The logical clock follows the timestamps of home nodes, so adding the
@@ -283,7 +283,7 @@ impl State {
     }
 
     /// Attaches the allowed timestamp range to a call: later than all timestamps of earlier views, and no later than
-    /// other nodes have consented to.
+    /// other nodes have granted.
     pub(super) fn with_stamps(&self, (caller, number): (Origin, u64), now: WallMs) -> ForCall {
         let (moment, agreement) = (self.moment(now), &self.homed.agreement);
         let consents = agreement.consents.values().filter(|to| to.asked.is_within(LEASE, moment));
@@ -291,7 +291,7 @@ impl State {
         ForCall { caller, number, earliest, latest: consents.map(|to| to.until).min().unwrap_or(Hlc(u64::MAX)) }
     }
 
-    /// Renews consents while commands keep arriving.
+    /// Renews leases while commands keep arriving.
     pub(super) fn refresh_agreement(&mut self, now: WallMs) {
         let round = self.life.round();
         let last = self.homed.agreement.questions.values().next_back().copied();
@@ -307,7 +307,7 @@ impl State {
         self.homed.restarted.retain(|_, since| age.since(*since) < SPENT_HOLD);
     }
 
-    /// Whether consents are renewed before they expire.
+    /// Whether leases are renewed before they expire.
     fn is_kept_fresh(&self) -> bool {
         let needed_in = self.homed.agreement.needed_in;
         needed_in.is_some_and(|needed| self.life.round() < needed + IDLE_ROUNDS)
@@ -315,7 +315,7 @@ impl State {
             || !self.homed.parked.is_empty()
     }
 
-    /// Handles a node's request for consent to write under `view`, with timestamps up to `until`.
+    /// Handles a node's request for a lease to write under `view`, with timestamps up to `until`.
     pub(crate) fn handle_agree(&mut self, from: Origin, number: u64, view: u64, until: Hlc, now: WallMs) {
         let proposal = Proposal { number, view, until, came: self.moment(now) };
         // A node that requests a different view has left its previous one.
@@ -328,7 +328,7 @@ impl State {
         self.route_turned_away_by(from);
     }
 
-    /// Consents to a view if possible, and otherwise stores the request. Returns whether it consented.
+    /// Grants a lease if possible, and otherwise stores the request. Returns whether it was granted.
     fn consent(&mut self, from: Origin, proposal: Proposal, now: WallMs) -> bool {
         let (Proposal { number, view, until, .. }, moment) = (proposal, self.moment(now));
         let agrees = view == self.view_number() && !self.is_promised_elsewhere(from, view, now);
@@ -343,7 +343,7 @@ impl State {
         agrees
     }
 
-    /// Consents to recently refused requests where that is now possible.
+    /// Grants recently denied requests where that is now possible.
     pub(super) fn reconsider(&mut self, now: WallMs) {
         for (from, proposal) in std::mem::take(&mut self.homed.agreement.refused) {
             if proposal.came.is_within(LEASE, self.moment(now)) {
@@ -353,13 +353,13 @@ impl State {
     }
 
     /// Rejects a call for a key of which this node is not the home node. The caller retries when it receives this
-    /// node's next request for consent.
+    /// node's next lease request.
     pub(super) fn turn_away(&mut self, caller: Origin, number: u64, now: WallMs) {
         self.homed.agreement.kept_waiting = Some(self.moment(now));
         self.send_homed(caller, Frame::Answer { number, outcome: Err(Refusal::NotHome) });
     }
 
-    /// Handles the response to a request for consent.
+    /// Handles the response to a lease request.
     pub(crate) fn handle_agreed(
         &mut self,
         from: Origin,
@@ -375,13 +375,13 @@ impl State {
         if number <= agreement.last_of_other_view {
             return;
         }
-        // A refusal counts however late it is: a node with high latency is not unresponsive.
+        // A denial counts however late it is: a node with high latency is not unresponsive.
         let Some(vector) = vector else {
             agreement.dissent.insert(from);
             return;
         };
         agreement.dissent.remove(&from);
-        // Use this only from consents: a node with a different view also counts the timestamps of the coming view as
+        // Use this only from grants: a node with a different view also counts the timestamps of the coming view as
         // used.
         agreement.stamps.learn(used);
         let Some(question) = agreement.questions.get(&number).copied() else { return };
@@ -400,7 +400,7 @@ impl State {
         }
     }
 
-    /// Handles a view change: discards all consents and routes calls to their new home nodes.
+    /// Handles a view change: discards all held leases and routes calls to their new home nodes.
     pub(super) fn notice_view_change(&mut self, now: WallMs) {
         let view = self.view_number();
         if view == self.homed.agreement.view {
@@ -425,8 +425,8 @@ impl State {
         self.hand_over(now);
     }
 
-    /// Leaves the previous view once its calls are confirmed, or once it no longer has a quorum of promises. Until
-    /// then, a home node of another view needs this node's consent, through which it learns of those calls.
+    /// Leaves the previous view once its calls are confirmed, or once it no longer has a quorum of leases. Until then,
+    /// a home node of another view needs this node's grant, through which it learns of those calls.
     pub(super) fn hand_over(&mut self, now: WallMs) {
         let (moment, agreement) = (self.moment(now), &self.homed.agreement);
         let Some(consents) = &agreement.handing_over else { return };

@@ -123,13 +123,13 @@ pub(crate) struct Calls {
     former: BTreeSet<Origin>,
     /// The calls and home nodes for which a pop may have happened but has not been reported yet.
     awaited: BTreeSet<(u64, Origin)>,
-    /// Home nodes that have turned a call away since their last request for consent.
+    /// Home nodes that have rejected a call since their last lease request.
     turned_away_by: BTreeSet<Origin>,
-    /// Numbers of calls that ended, beyond `settled`.
+    /// Numbers of calls that ended before an earlier call did.
     ended: BTreeSet<u64>,
     /// All calls up to this number have ended.
     settled: u64,
-    /// The value of `settled` that was last announced to peers.
+    /// The number up to which calls were last announced to peers as ended.
     pub(crate) told: u64,
     /// Whether a peer's operation has carried a reply since that announcement.
     answered_elsewhere: bool,
@@ -317,7 +317,7 @@ impl State {
         homes.find(|home| !call.words.contains_key(home) && (*home == self.origin() || is_heard(*home)))
     }
 
-    /// Resends the calls that a home node turned away, because its view may have changed.
+    /// Resends the calls that a home node rejected, because its view may have changed.
     pub(super) fn route_turned_away_by(&mut self, home: Origin) {
         if self.homed.calls.turned_away_by.remove(&home) {
             self.route_all();
@@ -574,7 +574,7 @@ impl State {
         }
     }
 
-    /// Drops the settled replies that a caller is now known to have applied.
+    /// Drops the acknowledged replies that a caller is now known to have applied.
     pub(crate) fn let_answers_go(&mut self, caller: Origin) {
         let (origins, peer) = (&self.replica.origins, self.peers.get(&caller));
         let has_applied = |dot: Dot| {

@@ -2,10 +2,10 @@
 //!
 //! 1. The node starts no new calls and waits for the replies to its pending ones.
 //! 2. It closes: it stops executing commands, and its peers acknowledge its writes.
-//! 3. It steps down: it reports that it is not ready, which removes it from every view, and releases all promises.
+//! 3. It steps down: it reports that it is not ready, which removes it from every view, and releases all its leases.
 //!
 //! Step 3 comes last because the next home node does not ask this node for its version vector. Only the node itself
-//! releases a promise: a leave reported by a third node may be an operator's `FORGET` of a home node that is still
+//! releases a lease: a leave reported by a third node may be an operator's `FORGET` of a home node that is still
 //! serving.
 
 use headcount_cluster::Hlc;
@@ -15,7 +15,7 @@ use crate::core::State;
 use crate::error::{Error, Result};
 use crate::wire::Frame;
 
-/// A view that no node has. Requesting it releases a promise without creating a new one, which would delay a restarted
+/// A view that no node has. Requesting it releases a lease without acquiring a new one, which would delay a restarted
 /// node.
 const NO_VIEW: u64 = 0;
 
@@ -40,7 +40,7 @@ impl State {
         if self.homed.stage == Stage::Staying { Ok(()) } else { Err(Error::Closed) }
     }
 
-    /// Stops executing commands for other nodes and withdraws local calls, because this node is leaving. Promises and
+    /// Stops executing commands for other nodes and withdraws local calls, because this node is leaving. Grants and
     /// stored replies are kept for as long as other nodes may ask for them.
     pub(crate) fn close_homed(&mut self) {
         self.homed.stage = self.homed.stage.max(Stage::Closed);

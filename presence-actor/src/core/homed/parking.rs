@@ -47,7 +47,7 @@ impl Parking {
         self.by_arrival.insert(self.arrivals, Parked { caller, asked });
     }
 
-    /// The oldest command that satisfies `can_go`.
+    /// The oldest command that satisfies the predicate.
     pub(super) fn first(&self, can_go: impl Fn(&Parked) -> bool) -> Option<(Origin, u64)> {
         let first = self.by_arrival.values().find(|parked| can_go(parked));
         first.map(|parked| (parked.caller, parked.asked.number))

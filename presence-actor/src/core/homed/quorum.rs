@@ -2,7 +2,7 @@
 //!
 //! A quorum is more than half of all known nodes or, if `voters` is set, more than half of the voters.
 //!
-//! A restarted voter has lost its promises and what it had acknowledged. So it votes only after catching up with more
+//! A restarted voter has lost its lease grants and its acknowledged data. So it votes only after catching up with more
 //! than half of the voters, or with all other voters, in which case none can know more. Both majorities are required
 //! while nodes are configured with different voters, or while a linked node runs 0.1.0, which has no voters. Without
 //! `voters`, a new process waits in a similar way ([`voting`](super::voting)).
@@ -17,7 +17,7 @@ use crate::error::{Error, TryAgain};
 use crate::home_requires::HomeRequires;
 use crate::wire::{Frame, LINK_PROTOCOL_WITH_CAUSALITY, LINK_PROTOCOL_WITH_VOTES};
 
-/// A vote count: `have` votes out of `of`.
+/// A vote count: the votes in favour, and the total.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Quorum {
     pub(crate) have: usize,

@@ -95,7 +95,7 @@ impl Returning {
         self.doubts().any(|doubt| doubt.element == element && doubt.number == number)
     }
 
-    /// Records a pop or its outcome. Returns whether there was room. Elements in doubt are never evicted.
+    /// Records a pop or its outcome. Returns whether there was room. Elements of uncertain pops are never evicted.
     fn note(&mut self, element: ElementKey, take: Take) -> bool {
         let Self { elements, taken } = self;
         let doubts = || elements.iter().filter_map(|returned| returned.doubt.as_ref());
@@ -249,7 +249,7 @@ impl State {
         }
     }
 
-    /// Asks peers for other pops of the elements in doubt, until all have replied and the outcome of each pop is known.
+    /// Asks peers for other pops of uncertain elements, until all have replied and the outcome of each pop is known.
     pub(super) fn ask_who_took(&mut self) {
         let mut questions = Vec::new();
         for Doubt { element, dot, heard, .. } in self.homed.returning.doubts() {

@@ -1,10 +1,10 @@
 //! Timestamp ordering across views: a home node of a later view writes later timestamps, regardless of clocks.
 //!
 //! Among concurrent values, the latest timestamp wins. A partitioned home node may have unreplicated writes, and a lock
-//! granted by the next home node must not lose to them when the partition heals. So a home node that requests consent
-//! states the latest timestamp it will use. The consenting node records this bound and requires home nodes of other
-//! views to write later timestamps. A home node with a majority's consent has asked at least one node that consented to
-//! its predecessor.
+//! granted by the next home node must not lose to them when the partition heals. So a home node that requests a lease
+//! states the latest timestamp it will use. The granting node records this bound and requires home nodes of other views
+//! to write later timestamps. A home node with leases from a majority has asked at least one node that granted a lease
+//! to its predecessor.
 //!
 //! No clock is adjusted: a clock that is far ahead only advances the timestamps of home nodes.
 
@@ -13,7 +13,7 @@ use headcount_cluster::Hlc;
 /// The timestamp bounds of home nodes, as known to this node.
 #[derive(Debug, Default)]
 pub(super) struct Stamps {
-    /// The view to which this node last consented, and the latest timestamp that it granted for that view.
+    /// The view for which this node last granted a lease, and the latest timestamp that it granted for that view.
     granted: (u64, Hlc),
     /// The latest timestamp that home nodes of earlier views may have written.
     used: Hlc,

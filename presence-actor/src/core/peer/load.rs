@@ -1,7 +1,7 @@
-//! Loading a snapshot: first this node receives all of it, then merges it in slices
-//! ([`merge`](crate::core::replica::merge)), and at last joins the vectors.
+//! Snapshot loading: receives the whole snapshot, merges it in slices ([`merge`](crate::core::replica::merge)), and
+//! finally joins the version vectors.
 //!
-//! Until the last chunk has come nothing is touched, so a server that dies half-way costs nothing.
+//! The replica is not modified until the last chunk has arrived, so a sender that crashes midway does no harm.
 
 use std::collections::VecDeque;
 
@@ -16,11 +16,11 @@ use crate::limits::PATIENCE_ROUNDS;
 use crate::op::Op;
 use crate::wire::{self, Frame, Known, Part};
 
-/// The snapshot that this node loads: one at a time.
+/// The state of snapshot loading. At most one snapshot is loaded at a time.
 #[derive(Debug, Default)]
 pub(crate) struct Loading {
     load: Option<Load>,
-    /// What is left of one that ended: to be dropped where nobody waits.
+    /// The remains of an ended load, to be dropped where that blocks nothing else.
     litter: Option<Load>,
     last_id: u64,
     /// Whether a snapshot over the limit was reported, and none has fitted since.
@@ -33,9 +33,9 @@ struct Load {
     id: u64,
     chunks: VecDeque<Bytes>,
     bytes: usize,
-    /// The gossip round in which something of it came last.
+    /// The gossip round in which the last chunk arrived.
     heard_in: u64,
-    /// What is done with it, once the last chunk is here.
+    /// The merge, which starts when the last chunk has arrived.
     merge: Option<Merge>,
 }
 
@@ -44,12 +44,12 @@ impl Loading {
         self.load.is_some()
     }
 
-    /// Whether all of it has come.
+    /// Whether all chunks have arrived.
     pub(crate) fn is_merging(&self) -> bool {
         self.load.as_ref().is_some_and(|load| load.merge.is_some())
     }
 
-    /// What the caller should drop once nobody waits for it.
+    /// Takes data that the caller should drop where that blocks nothing else.
     pub(crate) fn take_litter(&mut self) -> Option<impl Send + use<>> {
         self.litter.take()
     }
@@ -60,29 +60,29 @@ impl Loading {
         self.last_id
     }
 
-    /// As after so many requests, all of them over.
+    /// The state after this many requests, all of which have ended.
     #[cfg(test)]
     pub(crate) fn after(last_id: u64) -> Self {
         Self { last_id, ..Self::default() }
     }
 
-    /// The snapshot ends, whether or not all of it has come.
+    /// Ends the load, whether or not it is complete.
     fn end(&mut self) {
         self.litter = self.load.take();
     }
 
-    /// The snapshot with this number of this peer, while chunks of it come.
+    /// The load with this id from this peer, if it is still receiving chunks.
     fn receiving(&mut self, from: Origin, id: u64) -> Option<&mut Load> {
         self.load.as_mut().filter(|load| load.from == from && load.id == id && load.merge.is_none())
     }
 }
 
 impl State {
-    /// A peer's log does not reach back to where this node stood when it sent the pull with this number, be it not the
-    /// last: a peer that is far away answers after the next was sent.
+    /// Handles a peer's report that its log does not reach back far enough for the pull with this number. That need not
+    /// be the latest pull: a peer with high latency replies after the next one was sent.
     pub(crate) fn handle_beyond_log(&mut self, from: Origin, number: u64) {
         let asked = self.peers.get(&from).is_some_and(|peer| peer.link.pulled.is_some_and(|last| number <= last));
-        // An answer to a pull from before the last snapshot speaks of what that has brought.
+        // A pull sent before the last snapshot was loaded asked for operations that the snapshot covers.
         if asked && !self.pulls.is_answered(number) {
             self.request_snapshot(from);
         }
@@ -100,7 +100,7 @@ impl State {
         self.loading.load = Some(Load { from, id, chunks: VecDeque::new(), bytes: 0, heard_in, merge: None });
     }
 
-    /// A snapshot of which nothing comes is not waited for: another node may have what this one lacks.
+    /// Abandons a snapshot whose chunks have stopped arriving, because another node may have the missing data.
     pub(crate) fn give_up_slow_load(&mut self) {
         let is_slow = |load: &&Load| load.merge.is_none() && self.life.round() >= load.heard_in + PATIENCE_ROUNDS;
         if let Some(load) = self.loading.load.as_ref().filter(is_slow) {
@@ -109,14 +109,14 @@ impl State {
         }
     }
 
-    /// The peer cannot go on; the next gossip round finds another or the same.
+    /// Handles a peer's abort of its snapshot. A later gossip round requests one again, possibly from another peer.
     pub(crate) fn snapshot_refused(&mut self, from: Origin, id: u64) {
         if self.loading.load.as_ref().is_some_and(|load| load.id == id) {
             self.abandon_load(from);
         }
     }
 
-    /// The link to a peer is gone, and with it what it had not sent yet.
+    /// Abandons an incomplete snapshot from a peer, because its remaining chunks will not arrive.
     pub(crate) fn abandon_load(&mut self, from: Origin) {
         if self.loading.load.as_ref().is_some_and(|load| load.from == from && load.merge.is_none()) {
             self.loading.end();
@@ -124,10 +124,10 @@ impl State {
         }
     }
 
-    /// Takes a chunk.
+    /// Handles a chunk of a snapshot.
     pub(crate) fn handle_snapshot(&mut self, from: Origin, id: u64, last: Option<Known>, parts: Bytes) {
         let Some(load) = self.loading.receiving(from, id) else { return };
-        // An empty chunk costs something too.
+        // An empty chunk also uses memory.
         load.bytes += parts.len() + size_of::<Bytes>();
         load.heard_in = self.replica.life.round();
         load.chunks.push_back(parts);
@@ -141,7 +141,7 @@ impl State {
             return;
         }
         if let Some(covered) = last {
-            // Before the merge, because this node's next writes may have seen rows of it.
+            // Journal it before the merge, because this node's next writes may observe its entries.
             if let Some(journal) = &mut self.replica.journal {
                 journal.add_snapshot(load.chunks.iter().cloned(), covered.clone());
             }
@@ -151,13 +151,13 @@ impl State {
         }
     }
 
-    /// One slice of merging, when there is something to merge.
+    /// Merges one slice, if a merge is in progress.
     pub(crate) fn merge_slice(&mut self, now: WallMs) {
         let Some(mut load) = self.loading.load.take_if(|load| load.merge.is_some()) else { return };
         let Some(merge) = &mut load.merge else { return };
         if !load.chunks.is_empty() {
             if let Err(error) = self.merge_chunks(merge, &mut load.chunks) {
-                // The rest is as good as what came; the vector is not joined, so nothing is taken for known.
+                // The entries merged so far are valid. The vector is not joined, so nothing counts as applied.
                 tracing::warn!(node = %self.name(), %error, "a snapshot is malformed and is dropped");
                 self.stats.garbage_frames += 1;
                 self.loading.litter = Some(load);
@@ -182,7 +182,7 @@ impl State {
         }
     }
 
-    /// Merges a slice, and on to the end of a folded counter.
+    /// Merges one slice, and continues to the end of a folded counter.
     fn merge_chunks(&mut self, merge: &mut Merge, chunks: &mut VecDeque<Bytes>) -> Result<(), CodecError> {
         let mut most = self.portions.slice_rows;
         while let Some(chunk) = chunks.pop_front() {
@@ -198,7 +198,7 @@ impl State {
         Ok(())
     }
 
-    /// Merges about `most` parts of a chunk; returns how many of its bytes that were.
+    /// Merges about the given number of parts of a chunk. Returns the number of bytes consumed.
     fn merge_parts(&mut self, merge: &mut Merge, chunk: &Bytes, mut most: usize) -> Result<usize, CodecError> {
         let mut rest = &chunk[..];
         while !rest.is_empty() {
@@ -223,7 +223,7 @@ impl State {
         Ok(chunk.len())
     }
 
-    /// All that the snapshot covers is known here now.
+    /// Marks everything that the snapshot covers as applied.
     fn join_vectors(&mut self, covered: &Known, now: WallMs) {
         for (origin, seq) in covered.vector.iter().chain(&covered.retired) {
             if *seq > self.origins.applied(*origin) {
@@ -256,7 +256,7 @@ impl State {
         self.update_readiness();
     }
 
-    /// An origin is known up to `seq` by a snapshot.
+    /// Advances an origin to `seq`, which a snapshot covers.
     fn join(&mut self, ix: OriginIx, seq: u64) {
         if seq > self.origins.get(ix).applied && ix != self.me {
             let state = self.replica.origins.advance(ix, seq);
@@ -265,7 +265,7 @@ impl State {
         }
     }
 
-    /// An operation was applied while a snapshot is merged.
+    /// Records an operation that was applied during the sweep of a snapshot merge.
     pub(crate) fn note_behind_sweep(&mut self, author: OriginIx, seq: u64, op: &Op<'_>) {
         let Some(load) = self.loading.load.as_mut().filter(|load| load.chunks.is_empty()) else { return };
         if let Some(merge) = &mut load.merge {

@@ -1,4 +1,4 @@
-//! The registry of *keepers*: persistent nodes, whose files may hold data that no other node has.
+//! The registry of persistent nodes, whose files may hold data that no other node has.
 //!
 //! Their names are the fields of an ordinary hash. So they are replicated to every node and file, and an old file
 //! cannot bring back a removed name.
@@ -15,7 +15,7 @@ use crate::store::register::Register;
 /// The key of the hash that lists the nodes with a `data_dir`.
 pub const KEEPERS_KEY: &[u8] = b"headcount:disks";
 
-/// A field of that hash that records the last `FORGET` of a keeper. It is not a valid node name.
+/// A field of that hash that records the last `FORGET` of a persistent node. It is not a valid node name.
 const WRITTEN_OFF: &str = "written off";
 
 impl Replica {
@@ -34,7 +34,7 @@ impl Replica {
         absent
     }
 
-    /// Registers this node as a keeper, unless this origin already has. No limit applies to this write.
+    /// Registers this node as persistent, unless this origin already has. No limit applies to this write.
     pub(crate) fn enlist(&mut self, now: WallMs) {
         let Some(node) = self.node.clone() else { return };
         let is_mine = |register: &Register| register.rows.iter().any(|row| row.tag.origin == self.me);
@@ -43,14 +43,14 @@ impl Replica {
         }
     }
 
-    /// Unregisters a keeper that has handed over its data.
+    /// Unregisters a persistent node that has handed over its data.
     pub(crate) fn strike_out(&mut self, node: &NodeId, now: WallMs) {
         if self.keepers_field(node.as_str()).is_some() {
             self.remove_fields(KEEPERS_KEY, &[node.as_str().as_bytes()], now);
         }
     }
 
-    /// Unregisters a keeper that has not handed over its data. Returns whether it was registered.
+    /// Unregisters a persistent node that has not handed over its data. Returns whether it was registered.
     pub(crate) fn write_off(&mut self, node: &NodeId, now: WallMs) -> bool {
         let is_keeper = !self.closed && self.keepers_field(node.as_str()).is_some();
         if is_keeper {
@@ -60,7 +60,7 @@ impl Replica {
         is_keeper
     }
 
-    /// When a keeper was last removed with `FORGET`.
+    /// When a persistent node was last removed with `FORGET`.
     pub(super) fn written_off_at(&self) -> Option<Hlc> {
         self.keepers_field(WRITTEN_OFF)?.rows.iter().map(|row| row.tag.stamp).max()
     }

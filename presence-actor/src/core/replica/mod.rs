@@ -54,7 +54,7 @@ use crate::wire::WireVector;
 pub(super) enum Currency {
     /// The replica was restored from a file of unknown age, and the node is not ready yet.
     Restored,
-    /// The node is joining, or lacks a keeper's data.
+    /// The node is joining, or lacks a persistent node's data.
     Incomplete,
     Current,
 }
