@@ -108,14 +108,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_is_exact_while_all_clocks_show_the_same_and_lies_between_them_otherwise() {
+    fn time_is_exact_if_all_clocks_agree_and_bounded_by_them_otherwise() {
         let set = vec![vec![(0, 0), (10_000, 5_000), (90_000, 0)], vec![(0, 0), (90_000, 0)]];
         let mut clocks = Clocks { set, isolations: Vec::new() };
         let shows = |least, most| Shows { least, most };
         assert_eq!(clocks.at(9_999), shows(9_999, 9_999));
-        assert_eq!(clocks.at(10_100), shows(4_100, 21_100), "a clock was just set");
+        assert_eq!(clocks.at(10_100), shows(4_100, 21_100), "a clock was just changed");
         assert_eq!(clocks.at(20_000), shows(19_000, 26_000));
-        assert_eq!(clocks.at(92_000), shows(91_000, 98_000), "it may not be known yet that all are right again");
+        assert_eq!(clocks.at(92_000), shows(91_000, 98_000), "nodes may still use the old readings");
         assert_eq!(clocks.at(93_000), shows(93_000, 93_000));
         assert_eq!(clocks.between(20_000, 30_000), shows(19_000, 36_000));
         clocks.isolations.push((80_000, 95_000));

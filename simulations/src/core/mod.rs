@@ -313,7 +313,7 @@ fn config_of(node: u32, nodes: usize, mut config: Config) -> ClusterConfig {
     config.name = Some(format!("n{node}"));
     config.listen = addr_of(node).to_string();
     config.seeds = (0..nodes.min(SEED_NODES) as u32).map(|seed| addr_of(seed).to_string()).collect();
-    config.cluster_config().unwrap_or_else(|error| panic!("a plan's settings must work: {error}"))
+    config.cluster_config().unwrap_or_else(|error| panic!("the plan's settings are invalid: {error}"))
 }
 
 impl fmt::Debug for CoreWorld {

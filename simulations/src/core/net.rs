@@ -76,7 +76,7 @@ impl Net {
     }
 
     pub(crate) fn set_now(&mut self, now: u64) {
-        debug_assert!(now >= self.now, "time does not go back");
+        debug_assert!(now >= self.now, "time must not go backwards");
         self.now = now;
         self.shown.store(now, Ordering::Relaxed);
     }

@@ -236,7 +236,7 @@ impl Process {
 
     fn carry_out(&mut self, net: &mut Net, output: Output) {
         match output {
-            Output::Resolve { name, .. } => unreachable!("{name} is no address"),
+            Output::Resolve { name, .. } => unreachable!("{name} is not an IP address"),
             Output::Call { number, to, hello } => {
                 let end = net.dial(self.node, self.life, node_at(to), Piece::Hello(hello));
                 self.calls.insert(end, number);
@@ -512,7 +512,7 @@ fn micros(span: Duration) -> u64 {
 fn node_at(addr: SocketAddr) -> u32 {
     match addr {
         SocketAddr::V4(addr) => u32::from(*addr.ip()) - u32::from(FIRST_IP),
-        SocketAddr::V6(_) => unreachable!("a core world's machines have addresses of the fourth version"),
+        SocketAddr::V6(_) => unreachable!("the core world uses only IPv4 addresses"),
     }
 }
 

@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_falls_on_one_moment_happens_in_the_order_of_planning() {
+    fn simultaneous_events_pop_in_insertion_order() {
         let mut queue = Queue::new();
         for (at, event) in [(5, 'c'), (1, 'a'), (5, 'd'), (1, 'b'), (9, 'e')] {
             queue.plan(at, event);
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_planned_for_soon_later_and_much_later_happens_in_order() {
+    fn near_and_far_events_pop_in_time_order() {
         let mut queue = Queue::new();
         let mut rng = SmallRng::seed_from_u64(1);
         let (mut now, mut open) = (0, 0);

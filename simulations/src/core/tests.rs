@@ -22,7 +22,7 @@ fn settled(mut world: CoreWorld) -> CoreWorld {
 }
 
 impl CoreWorld {
-    /// Lets time pass until something holds; returns how many milliseconds that took.
+    /// Advances time until a condition holds, and returns how many milliseconds that took.
     fn until(&mut self, what: &str, deadline_ms: u64, holds: impl Fn(&Self) -> bool) -> u64 {
         let began = self.now_ms();
         while !holds(self) {
@@ -40,7 +40,7 @@ impl CoreWorld {
         (0..self.machines.len()).filter_map(|node| self.look(node)).collect()
     }
 
-    /// All that run hold each other and nobody else for Up, are linked and ready, and hold the same rows.
+    /// Whether the running nodes list exactly each other, all Up, are linked and ready, and hold the same entries.
     fn is_settled(&self) -> bool {
         let looks = self.running();
         let digest = |look: &Look| look.presence.shared().read(|state, _| state.digest());
@@ -57,7 +57,7 @@ impl CoreWorld {
     }
 
     fn settle(&mut self) -> u64 {
-        self.until("all hold each other for Up, are linked, and agree", 30_000, Self::is_settled)
+        self.until("all nodes are Up, linked and converged", 30_000, Self::is_settled)
     }
 
     fn state_of(&self, node: usize, other: usize) -> Option<MemberState> {
@@ -87,7 +87,7 @@ impl CoreWorld {
 
     fn on<T: 'static>(&mut self, node: usize, commands: impl AsyncFnOnce(ClusterPresence) -> T + 'static) -> T {
         let answer = self.start_job(node, commands);
-        self.until("commands are answered", 20_000, |_| answer.borrow().is_some());
+        self.until("the commands complete", 20_000, |_| answer.borrow().is_some());
         answer.take().unwrap()
     }
 
@@ -126,39 +126,39 @@ fn mend(from: usize, to: usize) -> Fault {
 }
 
 #[test]
-fn five_nodes_find_each_other_and_hold_what_one_of_them_writes() {
+fn five_nodes_form_a_cluster_and_replicate_a_write() {
     let mut world = CoreWorld::new(1, 5, &Settings::default());
     let took = world.settle();
     assert!(took < 5_000, "{took} ms");
     world.sadd(4, "lobby", "alice");
-    world.until("all know alice", 100, |world| {
+    world.until("all nodes have alice", 100, |world| {
         world.running().iter().all(|look| look.presence.shared().read(|state, _| state.stats().rows) == 1)
     });
 }
 
 #[test]
-fn a_crash_is_seen_in_two_to_four_seconds_and_is_gone_after_the_grace() {
+fn a_crashed_node_is_down_within_seconds_and_gone_after_the_grace_period() {
     for seed in 0..10 {
         let mut world = settled(CoreWorld::new(seed, 5, &Settings { grace_ms: 10_000, ..Settings::default() }));
         world.pass(5_000);
         world.on(0, async |presence| presence.owned().sadd("lobby", "alice").await.unwrap());
         world.inject(&Fault::Crash { node: 0 });
-        let down = world.until("all hold it for Down", 10_000, |world| {
+        let down = world.until("it is Down for all", 10_000, |world| {
             (1..5).all(|node| world.state_of(node, 0) == Some(MemberState::Down))
         });
         assert!((1_500..4_500).contains(&down), "{down} ms");
         assert_eq!(world.members_of(1, "lobby"), 0);
         let gone =
-            world.until("all hold it for Gone", 15_000, |world| (1..5).all(|node| world.state_of(node, 0).is_none()));
+            world.until("it is Gone for all", 15_000, |world| (1..5).all(|node| world.state_of(node, 0).is_none()));
         assert!((9_000..11_000).contains(&gone), "{gone} ms");
     }
 }
 
 #[test]
-fn a_graceful_leave_is_known_to_all_at_once() {
+fn all_peers_learn_of_a_graceful_leave_immediately() {
     let mut world = world(5);
     world.inject(&Fault::Leave { node: 2 });
-    let took = world.until("all hold it for Gone", 1_000, |world| {
+    let took = world.until("it is Gone for all", 1_000, |world| {
         (0..5).filter(|node| *node != 2).all(|node| world.state_of(node, 2).is_none())
     });
     assert!(took <= 200, "{took} ms");
@@ -167,10 +167,10 @@ fn a_graceful_leave_is_known_to_all_at_once() {
 }
 
 #[test]
-fn both_sides_of_a_partition_go_on_and_agree_after_it() {
+fn both_sides_of_a_partition_accept_writes_and_converge_after_it_heals() {
     let mut world = world(5);
     world.split(&[0, 1], &[2, 3, 4], cut);
-    world.until("each side holds the other for Down", 10_000, |world| {
+    world.until("each side considers the other Down", 10_000, |world| {
         world.state_of(0, 3) == Some(MemberState::Down) && world.state_of(3, 0) == Some(MemberState::Down)
     });
     world.pass(5_000);
@@ -187,12 +187,12 @@ fn both_sides_of_a_partition_go_on_and_agree_after_it() {
 }
 
 #[test]
-fn a_link_on_which_one_side_is_not_heard_is_given_up_and_made_again() {
+fn a_link_cut_in_one_direction_times_out_and_reconnects() {
     let mut world = world(3);
     world.inject(&cut(0, 1));
-    world.until("the link is given up", 6_000, |world| world.look(1).unwrap().linked.len() == 1);
+    world.until("the link times out", 6_000, |world| world.look(1).unwrap().linked.len() == 1);
     world.sadd(0, "lobby", "alice");
-    world.until("it arrives by the third", 3_000, |world| {
+    world.until("the write arrives through the third node", 3_000, |world| {
         world.look(1).unwrap().presence.shared().read(|state, _| state.stats().rows) == 1
     });
     world.inject(&mend(0, 1));
@@ -200,7 +200,7 @@ fn a_link_on_which_one_side_is_not_heard_is_given_up_and_made_again() {
 }
 
 #[test]
-fn a_paused_process_hears_later_and_takes_a_new_incarnation_when_it_was_given_up() {
+fn a_paused_process_catches_up_and_reincarnates_if_it_was_declared_gone() {
     let mut world = settled(CoreWorld::new(3, 3, &Settings { grace_ms: 5_000, ..Settings::default() }));
     let before = world.look(0).unwrap().me;
     world.inject(&Fault::Pause { node: 0 });
@@ -211,7 +211,7 @@ fn a_paused_process_hears_later_and_takes_a_new_incarnation_when_it_was_given_up
     assert_eq!(world.members_of(0, "lobby"), 1);
     world.pass(1_000);
     world.inject(&Fault::Pause { node: 0 });
-    world.until("the others hold it for Gone", 12_000, |world| world.state_of(1, 0).is_none());
+    world.until("its peers consider it Gone", 12_000, |world| world.state_of(1, 0).is_none());
     world.inject(&Fault::Resume { node: 0 });
     world.settle();
     let after = world.look(0).unwrap().me;
@@ -220,7 +220,7 @@ fn a_paused_process_hears_later_and_takes_a_new_incarnation_when_it_was_given_up
 }
 
 #[test]
-fn a_process_that_starts_again_under_its_name_replaces_the_dead_one_and_catches_up() {
+fn a_restarted_process_replaces_its_predecessor_and_catches_up() {
     let mut world = world(3);
     world.sadd(0, "lobby", "alice");
     let before = world.look(0).unwrap().me;
@@ -237,7 +237,7 @@ fn a_process_that_starts_again_under_its_name_replaces_the_dead_one_and_catches_
 }
 
 #[test]
-fn a_clock_that_is_set_back_over_a_restart_repeats_no_incarnation() {
+fn incarnations_increase_even_if_the_clock_is_set_back_across_a_restart() {
     let mut world = world(3);
     let before = world.look(1).unwrap().me;
     world.inject(&Fault::Crash { node: 1 });
@@ -249,7 +249,7 @@ fn a_clock_that_is_set_back_over_a_restart_repeats_no_incarnation() {
 }
 
 #[test]
-fn a_lifetime_lasts_as_long_everywhere_whatever_one_clock_shows() {
+fn a_ttl_lasts_equally_long_on_all_nodes_despite_one_skewed_clock() {
     for ahead_ms in [-20_000, 20_000, 3_600_000] {
         let mut world = world(3);
         world.inject(&Fault::SetClock { node: 1, ahead_ms });
@@ -263,14 +263,14 @@ fn a_lifetime_lasts_as_long_everywhere_whatever_one_clock_shows() {
                     assert_eq!(exists, expected, "on n{node}, by a clock that is {ahead_ms} ms ahead");
                 }
             }
-            // The operator sets it right, and nobody notices.
+            // Correcting the clock must have no visible effect either.
             world.heal();
         }
     }
 }
 
 #[test]
-fn loss_and_repetition_hurt_nobody() {
+fn the_cluster_tolerates_packet_loss_and_duplication() {
     let mut world = world(3);
     world.split(&[0], &[1, 2], |from, to| Fault::Lose { from, to, percent: 20 });
     world.split(&[1], &[2], |from, to| Fault::Repeat { from, to, percent: 50 });
@@ -282,7 +282,7 @@ fn loss_and_repetition_hurt_nobody() {
 }
 
 #[test]
-fn what_is_stuck_arrives_all_at_once() {
+fn clogged_data_arrives_when_the_clog_ends() {
     let mut world = world(2);
     world.inject(&Fault::Clog { from: 0, to: 1, ms: 1_500 });
     world.sadd(0, "lobby", "alice");
@@ -295,7 +295,7 @@ fn what_is_stuck_arrives_all_at_once() {
 }
 
 #[test]
-fn a_delay_lets_datagrams_overtake_each_other_and_streams_stay_in_order() {
+fn variable_latency_keeps_streams_in_order() {
     let mut world = world(2);
     world.both_ways(0, 1, |from, to| Fault::Delay { from, to, min_ms: 10, max_ms: 400 });
     for member in ["a", "b", "c", "d"] {
@@ -309,7 +309,7 @@ fn a_delay_lets_datagrams_overtake_each_other_and_streams_stay_in_order() {
 }
 
 #[test]
-fn a_narrow_link_fills_the_outbox_and_catches_up_when_it_is_wide_again() {
+fn a_bandwidth_limit_builds_a_backlog_that_drains_once_it_is_removed() {
     let mut world = world(2);
     world.inject(&Fault::Narrow { from: 0, to: 1, bytes_per_second: 50_000 });
     world.on(0, async |presence| {
@@ -320,7 +320,7 @@ fn a_narrow_link_fills_the_outbox_and_catches_up_when_it_is_wide_again() {
     world.pass(10_000);
     let lacking = world.on(0, async |presence| presence.shared().read(|state, _| state.stats().unconfirmed_ops));
     assert!(lacking > 1_000, "{lacking}");
-    assert_eq!(world.look(0).unwrap().linked.len(), 1, "bytes come in, so the link lives");
+    assert_eq!(world.look(0).unwrap().linked.len(), 1, "the link stays up while bytes arrive");
     world.inject(&Fault::Widen { from: 0, to: 1 });
     world.settle();
     assert!(world.occurred_of(FaultKind::Narrow) > 1);
@@ -328,7 +328,7 @@ fn a_narrow_link_fills_the_outbox_and_catches_up_when_it_is_wide_again() {
 }
 
 #[test]
-fn what_is_in_a_narrow_place_is_through_soon_after_it_is_wide_again() {
+fn throttled_data_arrives_soon_after_the_bandwidth_limit_is_removed() {
     for ends in [|world: &mut CoreWorld| world.inject(&Fault::Widen { from: 0, to: 1 }), CoreWorld::heal] {
         let mut world = world(2);
         world.inject(&Fault::Narrow { from: 0, to: 1, bytes_per_second: 200 });
@@ -346,7 +346,7 @@ fn what_is_in_a_narrow_place_is_through_soon_after_it_is_wide_again() {
 }
 
 #[test]
-fn a_joiner_takes_a_snapshot_and_takes_it_again_when_the_first_breaks() {
+fn a_joiner_loads_a_snapshot_and_retries_if_the_transfer_breaks() {
     let settings = Settings { oplog_bytes: 64 << 10, ..Settings::default() };
     for breaks in [false, true] {
         let mut world = settled(CoreWorld::new(5, 3, &settings));
@@ -380,12 +380,12 @@ fn a_blocked_pop_waits_in_virtual_time_and_gets_what_another_node_pushes() {
     world.until("it is popped", 200, |_| popped.borrow().is_some());
     let (key, value) = popped.take().unwrap().unwrap().unwrap();
     assert_eq!((&key[..], &value[..]), (&b"queue"[..], &b"job"[..]));
-    world.until("the other gives up", 1_000, |_| in_vain.borrow().is_some());
+    world.until("the other pop times out", 1_000, |_| in_vain.borrow().is_some());
     assert_eq!(in_vain.take().unwrap().unwrap(), None);
 }
 
 #[test]
-fn jobs_do_not_run_while_their_process_stands_still_and_end_with_it() {
+fn jobs_pause_with_their_process_and_are_dropped_when_it_ends() {
     let mut world = world(2);
     let slept = world.start_job(0, async |_| tokio::time::sleep(Duration::from_secs(1)).await);
     let kept = Rc::new(());
@@ -409,14 +409,14 @@ fn told(scenario: &Scenario, seed: u64) -> (CoreWorld, u64) {
     let plan = scenario.plan(seed, scenario.nodes, Duration::from_secs(20));
     let mut world = CoreWorld::of(&plan);
     let history = play(&plan, &mut world);
-    // Clients end with the play, and their sessions with them.
+    // Clients and their sessions end with the plan, so let the removals replicate.
     world.pass(1_000);
     (world, history.trace_hash)
 }
 
-/// What every story is for: whatever was done to the nodes, those that run agree again when it is over.
+/// Whatever faults a scenario injects, the running nodes converge afterwards.
 #[test]
-fn every_story_ends_in_agreement() {
+fn every_scenario_converges() {
     for scenario in &scenarios::ALL {
         let (world, _) = told(scenario, 1);
         assert!(world.is_settled(), "{}: {world:?}", scenario.name);
@@ -424,14 +424,14 @@ fn every_story_ends_in_agreement() {
 }
 
 #[test]
-fn a_story_is_told_the_same_way_twice() {
+fn a_scenario_is_deterministic_for_a_seed() {
     let hash = |seed| told(&scenarios::ALL[0], seed).1;
     assert_eq!(hash(1), hash(1));
     assert_ne!(hash(1), hash(2));
 }
 
 #[test]
-fn one_seed_is_one_history_and_another_is_another() {
+fn equal_seeds_give_equal_traces_and_different_seeds_do_not() {
     let history = |seed| {
         let mut world = CoreWorld::new(seed, 4, &Settings::default());
         world.keep_lines();

@@ -1,13 +1,13 @@
-//! What was delivered, as one number, and as lines when somebody asks for them beforehand.
+//! The delivery trace: a hash of all deliveries and, if enabled in advance, a line of text for each.
 //!
-//! Two runs are the same history when the numbers are equal. When they are not, the lines tell where they part. Each
-//! delivery is mixed into the hash of all before it, so that order counts and nothing is kept.
+//! Two runs are identical if their hashes are equal. Otherwise, the lines show where they diverge. Each delivery is
+//! chained into the previous hash, so order matters and memory use is constant.
 
 use std::fmt::Write;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// A running trace.
+/// The trace of a run so far.
 #[derive(Debug, Default)]
 pub(crate) struct Trace {
     hash: u64,
@@ -15,7 +15,7 @@ pub(crate) struct Trace {
 }
 
 impl Trace {
-    /// Keeps lines from here on.
+    /// Starts recording lines.
     pub(crate) fn keep_lines(&mut self) {
         self.lines.get_or_insert_default();
     }
@@ -28,7 +28,7 @@ impl Trace {
         self.lines.as_deref().unwrap_or_default()
     }
 
-    /// Something was delivered at a moment in microseconds.
+    /// Records a delivery. `at` is in microseconds.
     pub(crate) fn delivered(&mut self, at: u64, from: u32, to: u32, what: &'static str, bytes: &[u8]) {
         let place = at.rotate_left(20) ^ (u64::from(from) << 32) ^ u64::from(to);
         self.hash = xxh3_64_with_seed(bytes, self.hash ^ place.wrapping_mul(0x9e37_79b9_7f4a_7c15));

@@ -1,26 +1,25 @@
-//! One direction between two machines, and what is wrong with it.
+//! One direction between two machines, and its faults.
 //!
-//! A wire says what becomes of something that is sent now: it is lost, or arrives later than usual. It knows no
-//! connections and keeps nothing that is under way. The order within a connection, and what waits for a cut to end, are
-//! the connection's.
+//! A wire decides whether a packet that is sent now is lost, and when it arrives. It holds no data in flight.
+//! Connections preserve order, and buffer data during a partition.
 
 use rand::rngs::SmallRng;
 use rand::{Rng, RngExt};
 
 use crate::plan::FaultKind;
 
-/// A queue before a narrow place that is longer than this loses datagrams.
+/// The maximum queueing delay behind a bandwidth limit, in microseconds. Further datagrams are dropped.
 const LONGEST_QUEUE: u64 = 500_000;
 
-/// The first wait of TCP for an acknowledgement, in microseconds, shortest and longest.
+/// The bounds of TCP's initial retransmission timeout, in microseconds.
 const RETRANSMISSION: (u64, u64) = (200_000, 400_000);
 
-/// What is wrong with a direction. Times are microseconds.
+/// The faults of one direction. Times are in microseconds.
 #[derive(Debug, Default)]
 pub(crate) struct Wire {
-    /// Since when nothing passes.
+    /// Since when all traffic has been blocked.
     pub(crate) cut_since: Option<u64>,
-    /// Since when only datagrams pass.
+    /// Since when streams, but not datagrams, have been blocked.
     pub(crate) streams_blocked_since: Option<u64>,
     pub(crate) loss_percent: u8,
     pub(crate) repeat_percent: u8,
@@ -30,23 +29,23 @@ pub(crate) struct Wire {
     pub(crate) breaks_snapshot: bool,
 }
 
-/// A narrow place.
+/// A bandwidth limit.
 #[derive(Debug)]
 pub(crate) struct Width {
     pub(crate) bytes_per_second: u64,
     pub(crate) free_at: u64,
 }
 
-/// The way of something that arrives.
+/// The timing of a delivered packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Way {
-    /// How long its bytes come in, one after the other: no time but behind a narrow place.
+    /// The time from its first byte to its last. It is zero unless bandwidth is limited.
     pub(crate) trickles_for: u64,
-    /// When its last byte is there.
+    /// When its last byte arrives.
     pub(crate) arrives: u64,
 }
 
-/// A uniform draw, both ends included.
+/// A uniformly distributed random number, including both bounds.
 pub(crate) fn draw(rng: &mut SmallRng, (min, max): (u64, u64)) -> u64 {
     if max <= min { min } else { min + rng.next_u64() % (max - min + 1) }
 }
@@ -56,12 +55,12 @@ fn chance(rng: &mut SmallRng, percent: u8) -> bool {
 }
 
 impl Wire {
-    /// Whether streams wait for an end of that, as TCP's do.
+    /// Whether streams are blocked. As in TCP, their data waits instead of being lost.
     pub(crate) fn holds_streams(&self) -> bool {
         self.cut_since.is_some() || self.streams_blocked_since.is_some()
     }
 
-    /// What becomes of a datagram; `None` when it is lost. `note` hears what had an effect on it.
+    /// The timing of a datagram, or `None` if it is lost. The callback receives each fault that affected it.
     pub(crate) fn datagram(
         &mut self,
         now: u64,
@@ -85,12 +84,12 @@ impl Wire {
         Some(self.way(now, bytes, usual, rng, note))
     }
 
-    /// Whether a datagram arrives once more.
+    /// Whether to deliver a datagram twice.
     pub(crate) fn repeats(&self, rng: &mut SmallRng) -> bool {
         chance(rng, self.repeat_percent)
     }
 
-    /// When a piece of a stream arrives, as long as the wire is not cut.
+    /// The timing of a stream segment, provided that the wire is not cut.
     pub(crate) fn piece(
         &mut self,
         now: u64,
@@ -99,7 +98,7 @@ impl Wire {
         rng: &mut SmallRng,
         mut note: impl FnMut(FaultKind),
     ) -> Way {
-        // All of them: that is a filter for datagrams, and no loss.
+        // 100% loss models a firewall that blocks datagrams, so streams are unaffected.
         let late = if self.loss_percent < 100 && chance(rng, self.loss_percent) {
             note(FaultKind::Lose);
             draw(rng, RETRANSMISSION)
@@ -153,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_narrow_place_lets_one_thing_pass_after_the_other() {
+    fn a_bandwidth_limit_sends_segments_one_after_another() {
         let width = Some(Width { bytes_per_second: 1_000_000, free_at: 0 });
         let mut wire = Wire { width, ..Wire::default() };
         assert_eq!(arrives(&mut wire, 0, 500), 500 + 1000);
@@ -162,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_stuck_arrives_all_at_once() {
+    fn clogged_segments_arrive_together() {
         let mut wire = Wire { clogged_until: 70_000, ..Wire::default() };
         assert_eq!(arrives(&mut wire, 0, 1), 71_000);
         assert_eq!(arrives(&mut wire, 60_000, 1), 71_000);
@@ -170,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_wire_loses_datagrams_and_says_so() {
+    fn a_cut_wire_drops_datagrams_and_reports_the_fault() {
         let mut wire = Wire { cut_since: Some(0), ..Wire::default() };
         let mut noted = Vec::new();
         let rng = &mut SmallRng::seed_from_u64(1);

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_are_counted_however_the_bytes_are_cut() {
+    fn frames_are_counted_however_the_bytes_are_split() {
         let mut bytes = handshake::encode(&"a greeting of some length");
         encode(Class::Stream, &[7; 300], &mut bytes);
         encode(Class::Control, &[1], &mut bytes);
@@ -111,12 +111,12 @@ mod tests {
                 sum.frame_bytes += metered.frame_bytes;
                 sum.snapshot |= metered.snapshot;
             }
-            assert_eq!(sum, Metered { frames: 2, frame_bytes: 330, snapshot: true }, "in pieces of {size}");
+            assert_eq!(sum, Metered { frames: 2, frame_bytes: 330, snapshot: true }, "in chunks of {size}");
         }
     }
 
     #[test]
-    fn sealed_pieces_count_as_frames() {
+    fn encrypted_records_count_as_frames() {
         let mut bytes = handshake::frame(seal::SEALED_VERSIONS, &[7; 48]);
         for length in [300_u16, 20] {
             bytes.extend(length.to_le_bytes());
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_link_counts_as_nothing() {
+    fn a_stream_that_is_not_a_link_is_not_counted() {
         assert_eq!(Meter::default().read(&[7; 100]), Metered::default());
     }
 }

@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn loss_takes_datagrams_and_delays_streams() {
+    fn loss_drops_datagrams_and_delays_streams() {
         let (mut route, mut dice, mut tally) = route();
         route.lose(50);
         let lost = (0..400).filter(|_| route.datagram(ms(0), 10, &mut dice, &mut tally)[0].is_none()).count();
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn repetition_brings_a_datagram_twice() {
+    fn duplication_delivers_a_datagram_twice() {
         let (mut route, mut dice, mut tally) = route();
         route.repeat(100);
         assert!(route.datagram(ms(0), 10, &mut dice, &mut tally).iter().all(Option::is_some));
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_stuck_arrives_all_at_once_and_what_comes_later_does_not_wait() {
+    fn clogged_segments_arrive_together_and_later_ones_are_not_delayed() {
         let (mut route, mut dice, mut tally) = route();
         route.clog_until(ms(500));
         assert_eq!(route.piece(ms(0), 10, &mut dice, &mut tally), ms(500));
@@ -268,12 +268,12 @@ mod tests {
     }
 
     #[test]
-    fn a_narrow_route_takes_its_time_for_each_byte() {
+    fn a_bandwidth_limit_delays_data_in_proportion_to_its_size() {
         let (mut route, mut dice, mut tally) = route();
         assert!(route.set_width(Some(1_000)) && !route.set_width(Some(1_000)));
         assert!(route.piece(ms(0), 500, &mut dice, &mut tally) >= ms(500));
         assert!(route.piece(ms(0), 1_000, &mut dice, &mut tally) >= ms(1_500));
-        assert_eq!(route.datagram(ms(0), 10, &mut dice, &mut tally), [None, None], "a second is waiting already");
+        assert_eq!(route.datagram(ms(0), 10, &mut dice, &mut tally), [None, None], "the queue is over a second long");
         assert!(route.datagram(ms(1_400), 10, &mut dice, &mut tally)[0].is_some());
     }
 

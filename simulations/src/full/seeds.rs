@@ -47,13 +47,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_seed_or_a_range_can_be_asked_for() {
+    fn a_single_seed_and_a_range_are_parsed() {
         assert_eq!(parse("7"), Ok(7..8));
         assert_eq!(parse("1..1000"), Ok(1..1000));
     }
 
     #[test]
-    fn what_is_no_range_or_has_no_seed_is_an_error_and_not_a_pass() {
+    fn an_invalid_or_empty_range_is_an_error() {
         for asked in ["", "some", "1..", "..5", "1..=5", "-3", "18446744073709551615"] {
             assert_eq!(parse(asked), Err("it must be like 7, or like 1..1000"), "{asked}");
         }

@@ -181,7 +181,7 @@ impl Simulation {
                 }
                 story(&mut world)
             });
-            history.expect("the system gives a test one more thread").join()
+            history.expect("cannot spawn the simulation's thread").join()
         });
         told.unwrap_or_else(|panic| {
             eprintln!(

@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn traces_part_at_the_first_byte_that_differs() {
+    fn the_first_differing_event_of_two_traces_is_found() {
         let place = |a: &[&str], b: &[&str]| trace(a).first_difference(&trace(b)).map(|(place, ..)| place);
         assert_eq!(place(&["a", "b"], &["a", "b"]), None);
         assert_eq!(place(&["a", "b"], &["a", "c"]), Some(1));

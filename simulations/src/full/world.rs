@@ -148,7 +148,7 @@ impl World {
     #[track_caller]
     pub fn boot(&mut self, name: &str) {
         let index = self.index(name);
-        assert!(self.boot_machine(index), "{name} runs already");
+        assert!(self.boot_machine(index), "{name} is already running");
     }
 
     /// Kills a node's process without a graceful leave. Its machine closes the process's connections and refuses new
@@ -327,7 +327,7 @@ impl World {
     pub fn on<T: 'static>(&mut self, name: &str, commands: impl AsyncFnOnce(ClusterPresence) -> T + 'static) -> T {
         let machine = self.machine(name).clone();
         let presence = self.presence(name);
-        self.run_on(&machine, "its commands are answered", async move { commands(presence).await })
+        self.run_on(&machine, "its commands complete", async move { commands(presence).await })
     }
 
     /// Reads from a node without advancing time.
@@ -337,7 +337,7 @@ impl World {
     #[track_caller]
     pub fn read<T>(&self, name: &str, commands: impl AsyncFnOnce(ClusterPresence) -> T) -> T {
         let Some(answer) = commands(self.presence(name)).now_or_never() else {
-            panic!("what was asked of {name} takes time: it is no read");
+            panic!("the commands on {name} did not complete immediately: use `on` instead of `read`");
         };
         answer
     }
@@ -407,7 +407,7 @@ impl World {
     /// Waits until [`is_settled`](Self::is_settled), and returns how long that took.
     #[track_caller]
     pub fn settle(&mut self) -> Duration {
-        self.until("the nodes hold each other for Up and the same rows", PATIENCE, Self::is_settled)
+        self.until("all nodes are Up, linked and converged", PATIENCE, Self::is_settled)
     }
 
     /// Everything that was delivered so far.
@@ -430,7 +430,7 @@ impl World {
             *taken.borrow_mut() = answer.take();
             taken.borrow().is_some()
         });
-        taken.into_inner().expect("the wait ends when there is an answer")
+        taken.into_inner().expect("the wait ends only once there is a result")
     }
 
     /// Whether a member is Up and is the incarnation that is currently running.

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn homes_answer_once() {
+fn repeated_or_impossible_atomic_results_are_rejected() {
     let check = homed::check;
     for requires in [HomeRequires::Any, HomeRequires::Majority] {
         let with = |lie: fn(&mut History)| {
@@ -53,7 +53,7 @@ fn homes_answer_once() {
 }
 
 #[test]
-fn homes_answer_once_while_nodes_come_and_go_and_who_was_answered_lives() {
+fn results_stay_unique_across_failover_while_the_first_caller_lives() {
     let twice = |history: &mut History| answer(history, "INCRBY spanning 3", Reply::Integer(2));
     rejects(homed::check, "one sum", twice);
     let excuses: [fn(&mut History); 4] = [
@@ -81,7 +81,7 @@ fn homes_answer_once_while_nodes_come_and_go_and_who_was_answered_lives() {
 }
 
 #[test]
-fn what_a_pop_took_is_unknown_when_its_process_dies_around_its_giving_up() {
+fn a_cancelled_pop_has_an_unknown_outcome_if_its_process_dies_soon_after() {
     let lost = |(died, is_disturbed): (Option<u64>, bool)| {
         let mut history = truth();
         if is_disturbed {
@@ -102,7 +102,7 @@ fn what_a_pop_took_is_unknown_when_its_process_dies_around_its_giving_up() {
 }
 
 #[test]
-fn an_answer_is_given_again_only_when_all_that_had_it_may_have_ended() {
+fn a_result_may_repeat_only_if_all_its_replicas_may_have_ended() {
     // More than half of the nodes had the result, and once they had converged, all did.
     for (has_settled, is_kept) in [(false, [false, true, true]), (true, [false, false, true])] {
         let mut history = truth();
@@ -125,7 +125,7 @@ fn is_handed_over(history: &mut History) -> bool {
 
 /// All seed nodes died. Two of them restarted and found each other, but none of the surviving nodes.
 #[test]
-fn the_next_home_learns_nothing_from_those_whom_nobody_of_a_new_cluster_knows() {
+fn handover_is_not_required_in_a_separately_formed_cluster() {
     for (finds_others, holds) in [(true, true), (false, false)] {
         let mut history = truth();
         for sample in history.samples.iter_mut().filter(|sample| (28_000..30_000).contains(&sample.at)) {
@@ -151,7 +151,7 @@ fn disturb(history: &mut History, at_ms: u64) {
 }
 
 #[test]
-fn an_answer_that_all_had_is_not_given_again_whatever_parted_them_afterwards() {
+fn a_fully_replicated_result_must_not_repeat_after_a_later_partition() {
     let again = |history: &mut History| {
         disturb(history, 12_150);
         answer(history, "GETSET swap s3", Reply::Bulk("s0".into()));
@@ -184,7 +184,7 @@ fn an_answer_that_all_had_is_not_given_again_whatever_parted_them_afterwards() {
 
 /// A node that joined before the first reply also allows the anomaly, while the partition lasts.
 #[test]
-fn an_answer_is_given_again_while_a_split_lasts_that_somebody_has_joined() {
+fn a_result_may_repeat_during_a_partition_that_a_node_has_joined() {
     for (heals, is_kept) in [(false, true), (true, false)] {
         let mut history = truth();
         history.plan.settings.home_requires = HomeRequires::Majority;
@@ -206,7 +206,7 @@ fn an_answer_is_given_again_while_a_split_lasts_that_somebody_has_joined() {
 }
 
 #[test]
-fn a_lock_is_its_winner_s_until_something_ends_it() {
+fn a_lock_has_one_holder_until_it_is_released() {
     let check = homed::check;
     // The deletion completed before any client requested the lock.
     let all_win = |history: &mut History| {
@@ -219,7 +219,7 @@ fn a_lock_is_its_winner_s_until_something_ends_it() {
     all_win(&mut history);
     asked(&mut history, "DEL lock").at = 12_250;
     (asked(&mut history, "DEL lock")).answer = Some((13_500, Ok(Reply::Integer(1))));
-    assert!(check(&history).is_kept(), "it may have been opened in between");
+    assert!(check(&history).is_kept(), "the lock may have been released in between");
     for other in [Reply::Nil, Reply::Bulk("other".into())] {
         rejects(check, "does not see what", |history| answer(history, "GET lock", other));
     }
@@ -229,7 +229,7 @@ fn a_lock_is_its_winner_s_until_something_ends_it() {
 }
 
 #[test]
-fn no_two_replace_the_same_value() {
+fn two_compare_and_sets_must_not_replace_the_same_value() {
     let told_yes = |n: usize| {
         move |history: &mut History| {
             let is_exchange = |asked: &&mut Asked| matches!(&asked.ask, Ask::CompareAndSet { seconds: None, .. });
@@ -242,7 +242,7 @@ fn no_two_replace_the_same_value() {
 
 /// Elements pushed by a session do not count as lost after it ends.
 #[test]
-fn what_a_session_pushed_is_lost_when_it_has_ended() {
+fn elements_pushed_by_a_session_may_disappear_when_it_ends() {
     for (via, ends, is_lost) in [
         (Via::Session, Some(1), false),
         (Via::Session, Some(-1), true),
@@ -264,7 +264,7 @@ fn what_a_session_pushed_is_lost_when_it_has_ended() {
 }
 
 #[test]
-fn no_more_is_lost_than_pops_may_have_taken_unheard() {
+fn lost_elements_must_not_outnumber_pops_with_unknown_outcomes() {
     let lost = |errors: [headcount::Error; 2]| {
         let mut history = truth();
         shown_in_the_end(&mut history, "queue", |shown| *shown = Shown::List(vec!["e3".into()]));
@@ -273,25 +273,25 @@ fn no_more_is_lost_than_pops_may_have_taken_unheard() {
         }
         homed::check(&history).broken.iter().any(|breach| breach.words.contains("that nobody popped"))
     };
-    assert!(lost([OutcomeUnknown, OutcomeUnknown]), "three are missing");
+    assert!(lost([OutcomeUnknown, OutcomeUnknown]), "three elements are missing");
     assert!(lost([OutcomeUnknown, Closed]));
     let mut history = truth();
     asked(&mut history, "LPOP queue").answer.as_mut().unwrap().1 = Err(OutcomeUnknown);
-    assert!(homed::check(&history).is_kept(), "one is missing");
+    assert!(homed::check(&history).is_kept(), "one element is missing");
     asked(&mut history, "LPOP queue").answer.as_mut().unwrap().1 = Err(Closed);
-    assert!(!homed::check(&history).is_kept(), "nothing was done");
+    assert!(!homed::check(&history).is_kept(), "the pop was not executed");
     // A leaving node first waits for the replies to its pops, unless the home node stops responding.
     let (process, at) = (asked(&mut history, "LPOP queue").process.unwrap(), asked(&mut history, "LPOP queue").at);
     history.processes.iter_mut().find(|of| of.origin == process).unwrap().until = Some((at + 10, End::Left));
-    assert!(!homed::check(&history).is_kept(), "it waits for its home");
+    assert!(!homed::check(&history).is_kept(), "a leaving node waits for the home node's reply");
     let fault = Step { at_ms: at + 5, event: plan::Event::Fault(Fault::Crash { node: 2 }) };
     history.plan.steps.push(fault);
     history.plan.steps.sort_by_key(|step| step.at_ms);
-    assert!(homed::check(&history).is_kept(), "its home may be dead");
+    assert!(homed::check(&history).is_kept(), "the home node may be dead");
 }
 
 #[test]
-fn an_answer_is_given_again_by_who_started_alone_and_not_by_who_joined() {
+fn a_result_may_repeat_on_a_node_that_started_alone_but_not_on_a_joiner() {
     // Try a long-running node, and one that started between the two replies.
     for (from, knows_others, is_kept) in
         [(1_000, true, false), (1_000, false, true), (12_600, true, false), (12_600, false, true)]
@@ -317,7 +317,7 @@ fn an_answer_is_given_again_by_who_started_alone_and_not_by_who_joined() {
 }
 
 #[test]
-fn nobody_waits_beside_an_element_while_all_is_quiet() {
+fn a_pop_must_not_block_while_an_element_is_available_in_a_stable_cluster() {
     rejects(homed::check, "and beside it waits", |history| {
         asked(history, "BLPOP beside 9").answer = Some((22_000, Ok(Reply::Nil)));
     });
@@ -325,7 +325,7 @@ fn nobody_waits_beside_an_element_while_all_is_quiet() {
 
 /// A caller that began waiting before the majority died is not reported as skipped.
 #[test]
-fn somebody_may_wait_beside_an_element_while_no_majority_runs() {
+fn a_pop_may_block_despite_an_available_element_without_a_majority() {
     for (requires, dead, is_kept) in [
         (HomeRequires::Majority, vec![1, 2], true),
         (HomeRequires::Majority, vec![2], false),
@@ -353,7 +353,7 @@ fn counted_too_much(history: &mut History) {
 
 /// A home node may be partitioned and Down between two samples, and its unreplicated increments surface later.
 #[test]
-fn what_two_homes_counted_is_no_breach_where_one_went_down_between_two_looks() {
+fn double_counting_is_allowed_if_a_node_went_down_between_samples() {
     for (went_down, is_kept) in [(11_500, false), (12_500, true), (13_500, false)] {
         let mut history = truth();
         counted_too_much(&mut history);
@@ -366,7 +366,7 @@ fn what_two_homes_counted_is_no_breach_where_one_went_down_between_two_looks() {
 }
 
 #[test]
-fn homes_count_once_and_serve_in_turn() {
+fn increments_apply_once_and_waiters_are_served_in_order() {
     rejects(homed::check, "grew by more than", counted_too_much);
     rejects(homed::check, "has to be at least", |history| {
         answer(history, "INCRBY spanning 3", Reply::Integer(0));
@@ -384,7 +384,7 @@ fn homes_count_once_and_serve_in_turn() {
 }
 
 #[test]
-fn an_element_comes_back_only_for_somebody_who_did_not_get_it() {
+fn an_element_is_requeued_only_if_a_caller_did_not_receive_it() {
     let again = |history: &mut History| {
         disturb(history, 11_500);
         asked(history, "LPOP queue").at = 11_450;
@@ -403,7 +403,7 @@ fn an_element_comes_back_only_for_somebody_who_did_not_get_it() {
 }
 
 #[test]
-fn a_value_that_two_homes_may_have_written_is_replaced_by_each() {
+fn a_value_that_two_home_nodes_may_have_written_may_be_replaced_twice() {
     let twice = |history: &mut History| answer(history, "GETSET swap s3", Reply::Bulk("s0".into()));
     rejects(homed::check, "one former value", twice);
     let mut history = truth();

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn what_was_acknowledged_is_there_in_the_end() {
+fn acknowledged_writes_must_survive() {
     let lose = |history: &mut History, words: &str| {
         let (author, (first, _)) = (asked(history, words).process.unwrap(), asked(history, words).wrote.unwrap());
         for sample in &mut history.samples {
@@ -30,7 +30,7 @@ fn forget(history: &mut History, node: usize, author: Origin, from: u64) {
 }
 
 #[test]
-fn what_was_acknowledged_by_who_took_a_new_incarnation_is_there_in_the_end() {
+fn acknowledged_writes_must_survive_a_new_incarnation_of_their_author() {
     // The first node takes a new origin. All nodes then forget the old one, either from the start or after receiving
     // its writes.
     let go_on = |history: &mut History, lives: bool| {
@@ -70,7 +70,7 @@ fn what_was_acknowledged_by_who_took_a_new_incarnation_is_there_in_the_end() {
 }
 
 #[test]
-fn who_asks_in_a_whole_cluster_is_answered() {
+fn requests_in_a_healthy_cluster_must_complete_in_time() {
     let check = calm::check;
     let lock = "SET calm:lock:1 n1 NX EX 5";
     for lie in [None, Some(Err(OutcomeUnknown)), Some(Ok(Reply::Nil))] {
@@ -108,7 +108,7 @@ fn who_asks_in_a_whole_cluster_is_answered() {
 }
 
 #[test]
-fn what_others_had_to_have_they_had_when_it_was_answered() {
+fn enough_replicas_must_have_a_write_when_it_is_acknowledged() {
     for (words, had_by) in [("SADD set of-most", 1), ("SADD set of-all", 2), ("SADD calm:set peer.0", 1)] {
         rejects(acknowledged::check, "had to have by then", |history| {
             let asked = asked(history, words);
@@ -129,7 +129,7 @@ fn what_others_had_to_have_they_had_when_it_was_answered() {
 }
 
 #[test]
-fn of_two_that_had_to_have_a_write_one_lives_unless_both_have_died_or_left() {
+fn a_write_with_two_replicas_must_survive_unless_both_died_or_left() {
     const LEAVES_MS: u64 = headcount::node::LEAVE_DEADLINE.as_millis() as u64;
     let left_before = |history: &mut History, by_ms: u64| {
         let asked = asked(history, "SADD calm:set peer.0");
@@ -149,7 +149,7 @@ fn of_two_that_had_to_have_a_write_one_lives_unless_both_have_died_or_left() {
 }
 
 #[test]
-fn who_leaves_is_gone_at_once_and_what_it_had_answered_is_not() {
+fn a_leaving_node_must_be_gone_promptly_and_its_writes_must_survive() {
     let history = play(&plan_of_a_leave(), &mut CoreWorld::of(&plan_of_a_leave()));
     let verdict = parting::check(&history);
     assert!(verdict.is_kept() && verdict.judged > 0, "{verdict:?}");

@@ -29,14 +29,14 @@ fn last_write(history: &History) -> u64 {
 /// With a 1 KiB log, an operation can be trimmed before it is sent. The other nodes then load a snapshot, which must
 /// not mark the preceding 40 s as disconnected.
 #[test]
-fn who_loads_what_was_cut_off_a_short_log_has_not_left_the_others() {
+fn loading_a_snapshot_after_a_log_trim_counts_as_connected() {
     let verdict = verdict_on_a_load(400, 1_024);
     assert!(verdict.is_kept(), "{verdict:#?}");
-    assert_eq!(verdict.judged, convergence::check(&truth()).judged, "all that was judged without it is judged");
+    assert_eq!(verdict.judged, convergence::check(&truth()).judged, "the load must not reduce the number of checks");
 }
 
 #[test]
-fn who_loads_though_nothing_can_have_been_cut_off_is_apart() {
+fn loading_a_snapshot_without_a_log_trim_counts_as_disconnected() {
     for (after_write_ms, oplog_bytes) in [(400, Settings::default().oplog_bytes), (5_000, 1_024)] {
         let verdict = verdict_on_a_load(after_write_ms, oplog_bytes);
         assert!(!verdict.is_kept(), "{after_write_ms} ms after a write, with {oplog_bytes} bytes of log");

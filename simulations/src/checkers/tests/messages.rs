@@ -3,11 +3,11 @@
 use super::*;
 
 #[test]
-fn messages_come_once_in_order_and_none_is_lost_uncounted() {
+fn messages_must_arrive_once_and_in_order_or_be_counted_as_lost() {
     rejects(topics::check, "published later", |history| history.heard.swap(1, 3));
     rejects(topics::check, "2 times", |history| history.heard.insert(2, history.heard[1].clone()));
     rejects(topics::check, "nobody has published there", |history| {
-        let Event::Message { payload, .. } = &mut history.heard[0].event else { panic!("the first is no gap") };
+        let Event::Message { payload, .. } = &mut history.heard[0].event else { panic!("not a message") };
         *payload = "other".into();
     });
     rejects(topics::check, "nobody has published there", |history| history.heard[0].at = 1_000);
@@ -17,7 +17,7 @@ fn messages_come_once_in_order_and_none_is_lost_uncounted() {
 }
 
 #[test]
-fn who_hears_a_message_finds_what_was_written_before_it() {
+fn a_subscriber_must_see_the_writes_that_preceded_a_message() {
     rejects(found::check, "and finds 0 of them", |history| history.heard[3].saw.clear());
     rejects(found::check, "hears b\"m4\"", |history| {
         let author = history.heard[4].process;
@@ -29,7 +29,7 @@ fn who_hears_a_message_finds_what_was_written_before_it() {
 }
 
 #[test]
-fn a_message_whose_loss_was_counted_is_not_held_against_anybody() {
+fn a_counted_message_loss_is_allowed() {
     // The node that counted the drop, the peer that it was for, and the time.
     for (by, of, between, is_kept) in [
         (0, 1, 15_000..15_400, true),
@@ -51,7 +51,7 @@ fn a_message_whose_loss_was_counted_is_not_held_against_anybody() {
         count(&mut history, between.start);
         assert_eq!(topics::check(&history).is_kept(), is_kept, "by {by} for {of} in {between:?}");
         history.heard.remove(2);
-        assert!(!topics::check(&history).is_kept(), "one that was counted excuses one");
+        assert!(!topics::check(&history).is_kept(), "one counted drop explains only one loss");
         count(&mut history, between.end);
         let excuses_two = is_kept && between.end < 16_000;
         assert_eq!(topics::check(&history).is_kept(), excuses_two, "by {by} for {of} in {between:?}, twice");
@@ -61,10 +61,10 @@ fn a_message_whose_loss_was_counted_is_not_held_against_anybody() {
     history.heard[2].event = Event::Gap { missed: Some(1) };
     assert!(topics::check(&history).is_kept());
     history.heard.remove(5);
-    assert!(!topics::check(&history).is_kept(), "a gap says nothing about what came after it");
+    assert!(!topics::check(&history).is_kept(), "a gap does not explain later losses");
     history.heard.remove(3);
     history.heard[2].event = Event::Gap { missed: Some(3) };
-    assert!(!topics::check(&history).is_kept(), "however much it says");
+    assert!(!topics::check(&history).is_kept(), "nor does a larger gap");
 }
 
 /// A fault's description, and a function that applies it to a history.
@@ -104,14 +104,14 @@ fn are_apart_of_the_third(history: &mut History) {
 }
 
 #[test]
-fn what_two_lose_is_held_against_them_whatever_happens_to_a_third() {
+fn faults_of_a_third_node_do_not_excuse_a_lost_message() {
     let troubles: [Trouble; 6] = [
         ("is cut off", |history| {
             goes_wrong(history, 13_000, Fault::Cut { from: 0, to: 2 });
             goes_wrong(history, 13_000, Fault::Cut { from: 2, to: 0 });
             are_apart_of_the_third(history);
         }),
-        ("is behind a narrow link, and stands still", |history| {
+        ("is behind a slow link and paused", |history| {
             goes_wrong(history, 13_000, Fault::Narrow { from: 0, to: 2, bytes_per_second: 200 });
             goes_wrong(history, 14_000, Fault::Pause { node: 2 });
             samples_then(history).for_each(|sample| seen(sample, 2).paused = true);
@@ -133,7 +133,7 @@ fn what_two_lose_is_held_against_them_whatever_happens_to_a_third() {
             let later = history.samples.iter_mut().filter(|sample| sample.at > 14_500);
             later.for_each(|sample| sample.broken_snapshots = 1);
         }),
-        ("has a subscriber that waits for what it has to load", |history| {
+        ("is cut off and the subscriber's node loads a snapshot", |history| {
             are_apart_of_the_third(history);
             samples_then(history).for_each(|sample| seen(sample, 1).loading = true);
         }),
@@ -141,19 +141,19 @@ fn what_two_lose_is_held_against_them_whatever_happens_to_a_third() {
     for (words, trouble) in troubles {
         let mut history = truth();
         trouble(&mut history);
-        assert!(topics::check(&history).is_kept(), "nothing is lost while it {words}");
+        assert!(topics::check(&history).is_kept(), "no loss, while the third node {words}");
         history.heard.remove(2);
-        assert!(!topics::check(&history).is_kept(), "while it {words}");
+        assert!(!topics::check(&history).is_kept(), "an uncounted loss, while the third node {words}");
         let peer = history.processes.iter().find(|process| process.node == 1).unwrap().origin;
         for sample in history.samples.iter_mut().filter(|sample| sample.at > 15_000) {
             seen(sample, 0).dropped_for.insert(peer, 1);
         }
-        assert!(topics::check(&history).is_kept(), "it was counted while it {words}");
+        assert!(topics::check(&history).is_kept(), "a counted loss, while the third node {words}");
     }
 }
 
 #[test]
-fn what_two_lose_while_something_is_wrong_between_them_is_nobodys_fault() {
+fn faults_between_publisher_and_subscriber_excuse_a_lost_message() {
     for fault in [
         Fault::Cut { from: 0, to: 1 },
         Fault::Cut { from: 1, to: 0 },
@@ -196,11 +196,11 @@ fn what_two_lose_while_something_is_wrong_between_them_is_nobodys_fault() {
     let mut next = process.clone();
     (next.origin, next.from, next.until) = (Origin(99), 18_100, None);
     history.processes.push(next);
-    assert!(topics::check(&history).is_kept(), "others held it for Gone");
+    assert!(topics::check(&history).is_kept(), "the subscriber's node had been declared Gone");
 }
 
 #[test]
-fn who_publishes_on_the_subscriber_s_node_needs_no_link() {
+fn a_cut_link_does_not_excuse_losing_a_local_message() {
     for (fault, is_kept) in [(Fault::Cut { from: 0, to: 1 }, false), (Fault::Pause { node: 1 }, true)] {
         let mut history = without_a_message();
         goes_wrong(&mut history, 13_000, fault);
@@ -214,7 +214,7 @@ fn who_publishes_on_the_subscriber_s_node_needs_no_link() {
 
 /// A message waits on the subscriber's node for the publisher's earlier writes, which may wait for a third node's.
 #[test]
-fn what_waits_for_a_thirds_writes_is_not_missed_while_that_cannot_tell_of_them() {
+fn a_message_may_wait_for_the_writes_of_an_unreachable_third_node() {
     let lags = |history: &mut History| {
         for sample in samples_then(history) {
             let author = seen(sample, 0).origin;
@@ -223,7 +223,7 @@ fn what_waits_for_a_thirds_writes_is_not_missed_while_that_cannot_tell_of_them()
     };
     let mut history = without_a_message();
     lags(&mut history);
-    assert!(!topics::check(&history).is_kept(), "while all are well nothing is waited for so long");
+    assert!(!topics::check(&history).is_kept(), "a healthy cluster must not delay a message this long");
     are_apart_of_the_third(&mut history);
     assert!(topics::check(&history).is_kept(), "{:?}", topics::check(&history));
 }
@@ -238,20 +238,20 @@ fn dies_with_a_message_unread() -> History {
 }
 
 #[test]
-fn what_a_client_had_not_read_when_its_process_died_is_not_missed() {
+fn messages_unread_when_a_process_dies_are_not_counted_as_missed() {
     let mut history = dies_with_a_message_unread();
     history.asked.retain(|asked| asked.ask != Ask::Listen);
     assert!(topics::check(&history).is_kept());
     let dawdle = history.asked.iter_mut().find(|asked| asked.ask == Ask::Dawdle).unwrap();
     dawdle.process = Some(Origin(99));
-    assert!(!topics::check(&history).is_kept(), "it did not read in another process, and this one's it reads");
+    assert!(!topics::check(&history).is_kept(), "the client stopped reading only on another process");
     history.asked.retain(|asked| asked.ask != Ask::Dawdle);
     assert!(!topics::check(&history).is_kept());
 }
 
 /// A node may die while it is paused, after its client has asked to resume reading.
 #[test]
-fn what_a_client_wanted_to_read_while_its_process_stood_still_until_it_died_is_not_missed() {
+fn messages_unread_by_a_process_paused_until_its_death_are_not_missed() {
     // When the client resumes reading, and when the pause that starts at 21 s ends.
     for (listens_at, still_until, is_kept) in [
         (23_000, 30_000, true),
@@ -267,12 +267,12 @@ fn what_a_client_wanted_to_read_while_its_process_stood_still_until_it_died_is_n
         goes_wrong(&mut history, still_until, Fault::Resume { node: 1 });
         let meanwhile = history.samples.iter_mut().filter(|sample| (21_000..still_until).contains(&sample.at));
         meanwhile.for_each(|sample| seen(sample, 1).paused = true);
-        assert_eq!(topics::check(&history).is_kept(), is_kept, "it reads from {listens_at}, still until {still_until}");
+        assert_eq!(topics::check(&history).is_kept(), is_kept, "reads from {listens_at}, paused until {still_until}");
     }
 }
 
 #[test]
-fn who_follows_a_key_or_a_topic_knows_what_is_there() {
+fn watchers_and_presence_trackers_must_match_the_stored_state() {
     let check = watchers::check;
     rejects(check, "is there", |history| history.copied[0].known = Shown::Missing);
     rejects(check, "is there", |history| shown_in_the_end(history, "set", |shown| *shown = Shown::Missing));
@@ -287,16 +287,16 @@ fn who_follows_a_key_or_a_topic_knows_what_is_there() {
 }
 
 #[test]
-fn a_pattern_brings_the_messages_of_its_topics_and_says_so() {
+fn a_pattern_subscription_must_deliver_matching_messages_with_its_pattern() {
     fn by_pattern(history: &mut History) -> &mut crate::history::Heard {
         history.heard.iter_mut().find(|heard| heard.is_pattern).unwrap()
     }
     rejects(topics::check, "as one of", |history| {
-        let Event::Message { pattern, .. } = &mut by_pattern(history).event else { panic!("it is no gap") };
+        let Event::Message { pattern, .. } = &mut by_pattern(history).event else { panic!("not a message") };
         *pattern = None;
     });
     rejects(topics::check, "nobody has published there", |history| {
-        let Event::Message { topic, .. } = &mut by_pattern(history).event else { panic!("it is no gap") };
+        let Event::Message { topic, .. } = &mut by_pattern(history).event else { panic!("not a message") };
         *topic = "news".into();
     });
     rejects(topics::check, "missed `PUBLISH olds second`", |history| {
@@ -315,7 +315,7 @@ fn a_pattern_brings_the_messages_of_its_topics_and_says_so() {
 
 /// A client may cancel a change of its metadata while its node is paused.
 #[test]
-fn what_a_node_never_took_ends_nobodys_presence() {
+fn a_track_request_that_never_started_does_not_end_a_presence() {
     for (begun, is_kept) in [(None, true), (Some(50_000), false)] {
         let mut history = truth();
         let tracks = |asked: &&Asked| matches!(asked.ask, Ask::Track { .. });

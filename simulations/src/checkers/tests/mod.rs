@@ -37,11 +37,11 @@ fn truth() -> History {
 fn rejects(check: fn(&History) -> Verdict, words: &str, lie: impl FnOnce(&mut History)) {
     let mut history = truth();
     let verdict = check(&history);
-    assert!(verdict.is_kept() && verdict.judged > 0, "of the truth: {verdict:?}");
+    assert!(verdict.is_kept() && verdict.judged > 0, "the real history must pass: {verdict:?}");
     lie(&mut history);
-    assert!(history != truth(), "a lie has to differ from the truth");
+    assert!(history != truth(), "the falsified history must differ from the real one");
     let verdict = check(&history);
-    assert!(verdict.broken.iter().any(|breach| breach.words.contains(words)), "{words:?} is not told: {verdict:?}");
+    assert!(verdict.broken.iter().any(|breach| breach.words.contains(words)), "{words:?} is not reported: {verdict:?}");
 }
 
 impl PartialEq for History {
@@ -84,7 +84,7 @@ fn set<'a>(seen: &'a mut Seen, key: &str) -> &'a mut Vec<Bytes> {
     if *shown == Shown::Missing {
         *shown = Shown::Set(Vec::new());
     }
-    if let Shown::Set(members) = shown { members } else { panic!("{key} is no set: {shown:?}") }
+    if let Shown::Set(members) = shown { members } else { panic!("{key} is not a set: {shown:?}") }
 }
 
 fn add(seen: &mut Seen, key: &str, member: &'static str) {
@@ -101,7 +101,7 @@ fn shown_in_the_end(history: &mut History, key: &str, change: impl Fn(&mut Shown
 }
 
 #[test]
-fn what_happened_keeps_every_promise_and_puts_each_to_the_test() {
+fn the_real_history_satisfies_and_exercises_every_guarantee() {
     for verdict in check(&truth()) {
         let has_another_story = ["leaves", "reach"].contains(&verdict.promise);
         assert!(verdict.is_kept() && (verdict.judged > 0 || has_another_story), "{verdict:#?}");

@@ -6,7 +6,7 @@ use super::*;
 use crate::scenarios;
 
 #[test]
-fn who_waits_for_a_node_that_nobody_can_talk_to_is_told() {
+fn waiting_for_an_unreachable_node_is_a_violation() {
     let scenario = scenarios::by_name("half-broken-host").unwrap();
     let plan = scenario.plan(1, 4, Duration::from_mins(2));
     let mut history = play(&plan, &mut CoreWorld::of(&plan));

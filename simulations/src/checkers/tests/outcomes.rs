@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn what_is_left_in_the_end_has_a_witness() {
+fn the_final_state_must_follow_from_the_merge_rules() {
     let check = witness::check;
     let with_set = |change: fn(&mut Vec<Bytes>)| {
         move |shown: &mut Shown| {
@@ -39,7 +39,7 @@ fn what_is_left_in_the_end_has_a_witness() {
 }
 
 #[test]
-fn an_order_on_one_redis_explains_what_is_left() {
+fn the_final_state_must_match_a_serial_order_on_one_redis() {
     rejects(witness::check, "no order on one Redis", |history| {
         shown_in_the_end(history, "sum", |shown| *shown = Shown::Value("4".into()));
     });
@@ -52,7 +52,7 @@ fn an_order_on_one_redis_explains_what_is_left() {
 }
 
 #[test]
-fn a_removal_takes_only_what_it_had_seen() {
+fn a_removal_affects_only_the_writes_that_it_observed() {
     rejects(witness::check, "which nothing took away", |history| {
         // If the removal had not seen the addition, the member would have remained.
         let removal = asked(history, "SREM set b");
@@ -61,7 +61,7 @@ fn a_removal_takes_only_what_it_had_seen() {
 }
 
 #[test]
-fn answers_follow_from_what_a_node_had_seen() {
+fn replies_must_follow_from_what_the_node_had_observed() {
     for (words, reply) in [
         ("SADD set a b", Reply::Integer(1)),
         ("SREM set a", Reply::Integer(0)),
@@ -82,7 +82,7 @@ fn answers_follow_from_what_a_node_had_seen() {
 }
 
 #[test]
-fn what_was_written_while_a_snapshot_was_loaded_has_a_witness_too() {
+fn writes_made_during_a_snapshot_load_are_also_checked() {
     let without = |member: &'static str| {
         move |shown: &mut Shown| {
             if let Shown::Set(members) = shown {
@@ -109,7 +109,7 @@ fn what_was_written_while_a_snapshot_was_loaded_has_a_witness_too() {
 }
 
 #[test]
-fn a_removal_may_have_taken_what_its_node_saw_of_a_snapshot_and_nothing_that_came_later() {
+fn a_removal_may_cover_entries_from_a_snapshot_but_not_later_writes() {
     for (is_loading, has_loaded, was_later) in
         [(false, false, false), (true, false, false), (false, true, false), (true, true, true)]
     {
@@ -151,7 +151,7 @@ fn truth_of_the_forgotten() -> (History, Origin) {
 }
 
 #[test]
-fn what_the_dead_did_stays_seen_when_they_are_forgotten() {
+fn writes_of_a_forgotten_origin_still_count_as_observed() {
     let (history, dead) = truth_of_the_forgotten();
     for verdict in check(&history) {
         assert!(verdict.is_kept(), "{verdict:#?}");
@@ -178,7 +178,7 @@ fn what_the_dead_did_stays_seen_when_they_are_forgotten() {
 /// A node's deletion also covers its own increments that it had seen deleted, on nodes that the first deletion has not
 /// reached.
 #[test]
-fn an_answer_follows_from_a_deletion_that_overtook_another() {
+fn a_reply_reflects_a_deletion_that_overtook_another() {
     let mut told = Told(Vec::new());
     told.command(8_000, 0, 0, Via::Shared, "INCRBY sum 3");
     told.0.push(Step { at_ms: 9_000, event: plan::Event::Fault(Fault::Cut { from: 2, to: 1 }) });
@@ -199,7 +199,7 @@ fn an_answer_follows_from_a_deletion_that_overtook_another() {
 }
 
 #[test]
-fn of_several_types_the_last_is_left() {
+fn the_causally_last_write_decides_the_type_of_a_key() {
     for wrong in [Shown::Missing, Shown::Value("v".into()), Shown::Hash(vec![("f".into(), "1".into())])] {
         rejects(mixed::check, "is left by the last who wrote", |history| {
             shown_in_the_end(history, "mixed", |shown| *shown = wrong.clone());
@@ -216,7 +216,7 @@ fn of_several_types_the_last_is_left() {
 
 /// The deleting node knew the second addition of a member, whose author knew the first, but not the first itself.
 #[test]
-fn what_came_last_of_several_types_had_seen_all_before_it() {
+fn a_type_change_is_checked_only_if_it_observed_all_earlier_writes() {
     let mut told = Told(Vec::new());
     told.command(8_000, 0, 0, Via::Shared, "SADD set a");
     told.command(8_500, 0, 0, Via::Shared, "DEL set other");

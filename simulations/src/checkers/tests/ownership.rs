@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn rows_of_the_dead_are_not_to_be_seen() {
+fn entries_of_dead_owners_must_be_hidden() {
     rejects(orphans::check, "for Up", |history| {
         let late = history.samples.iter_mut().filter(|sample| sample.at > 31_000 && sample.at < 34_000);
         late.for_each(|sample| add(seen(sample, 0), "own", "mortal"));
@@ -24,7 +24,7 @@ fn rows_of_the_dead_are_not_to_be_seen() {
 }
 
 #[test]
-fn rows_of_the_living_are_to_be_seen() {
+fn entries_of_live_owners_must_be_visible() {
     let forget = |seen: &mut Seen| set(seen, "own").retain(|member| member != "alive");
     rejects(false_death::check, "alive", |history| forget(last(history, 0)));
     rejects(false_death::check, "holds the owner for Up", |history| {
@@ -48,7 +48,7 @@ fn rows_of_the_living_are_to_be_seen() {
 }
 
 #[test]
-fn what_was_removed_before_a_row_was_written_excuses_nothing() {
+fn an_earlier_removal_does_not_excuse_a_missing_entry() {
     let removed_at = |history: &mut History, begun: u64| {
         let mut removal = asked(history, "DEL gone").clone();
         removal.ask = Ask::Command { via: Via::Shared, words: "DEL own".to_owned() };
@@ -63,7 +63,7 @@ fn what_was_removed_before_a_row_was_written_excuses_nothing() {
 }
 
 #[test]
-fn a_member_of_two_owners_is_to_be_seen_while_one_of_them_lives() {
+fn a_member_with_two_owners_must_be_visible_while_either_lives() {
     let forget = |history: &mut History| set(last(history, 0), "own").retain(|member| member != "both");
     rejects(false_death::check, "both", forget);
     // If the ended session was the only owner, the member may be gone.

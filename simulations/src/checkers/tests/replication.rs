@@ -4,7 +4,7 @@
 use super::*;
 
 #[test]
-fn nodes_that_differ_or_are_not_together_have_not_converged() {
+fn diverged_or_disconnected_nodes_violate_convergence() {
     rejects(convergence::check, "have differed for", |history| {
         calm(history, 1, 20_000).for_each(|seen| seen.digest ^= 1);
     });
@@ -25,7 +25,7 @@ fn nodes_that_differ_or_are_not_together_have_not_converged() {
 }
 
 #[test]
-fn what_is_known_of_an_origin_grows_and_was_written() {
+fn sequence_numbers_must_not_decrease_or_exceed_what_was_written() {
     let author = truth().samples.last().unwrap().nodes[0].as_ref().unwrap().origin;
     let dead = truth().processes.iter().find(|process| process.until.is_some()).unwrap().origin;
     rejects(streams::check, "and now knows it up to Some", |history| {
@@ -42,14 +42,14 @@ fn what_is_known_of_an_origin_grows_and_was_written() {
 }
 
 #[test]
-fn of_the_same_rows_all_readers_see_the_same() {
+fn nodes_with_the_same_entries_must_return_the_same_reads() {
     rejects(convergence::check, "of the same rows", |history| {
         *last(history, 1).keys.get_mut("text").unwrap() = Shown::Value("x".into());
     });
 }
 
 #[test]
-fn who_says_that_it_is_ready_has_what_the_others_had() {
+fn a_ready_node_must_have_the_data_of_a_peer() {
     rejects(joiners::check, "less than any other had", |history| {
         let origin = history.processes.last().unwrap().origin;
         let joiner = history.readied.iter_mut().find(|readied| readied.origin == origin);
@@ -58,7 +58,7 @@ fn who_says_that_it_is_ready_has_what_the_others_had() {
 }
 
 #[test]
-fn a_seed_has_what_those_had_that_had_no_seed_and_know_it() {
+fn a_restarted_seed_must_load_the_data_of_survivors_that_know_it() {
     let fault = |at_ms, fault| Step { at_ms, event: plan::Event::Fault(fault) };
     let mut told = Told(Vec::new());
     told.command(14_000, 0, 3, Via::Shared, "SADD set a");
@@ -84,7 +84,7 @@ fn a_seed_has_what_those_had_that_had_no_seed_and_know_it() {
 }
 
 #[test]
-fn the_living_are_not_given_up_before_the_grace_is_over() {
+fn a_live_node_must_not_be_declared_gone_before_the_grace_period_ends() {
     rejects(false_death::check, "gave it up", |history| {
         let alive = history.processes[1].origin;
         let late = history.samples.iter_mut().filter(|sample| sample.at > 20_000);
@@ -113,7 +113,7 @@ fn the_living_are_not_given_up_before_the_grace_is_over() {
 }
 
 #[test]
-fn who_is_read_from_when_it_is_ready_has_what_the_others_knew() {
+fn a_ready_node_must_have_the_data_of_a_peer_when_it_serves_a_read() {
     let read = |history: &mut History, ready: bool| {
         let joiner = history.processes.last().unwrap().clone();
         let ask = Ask::Command { via: Via::Shared, words: "SMEMBERS set".to_owned() };

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn at_rest_nothing_is_left_over() {
+fn an_idle_cluster_must_not_leak_resources() {
     rejects(leaks::check, "open_calls is 1", |history| last(history, 0).stats.open_calls = 1);
     rejects(leaks::check, "unconfirmed_ops is 2", |history| last(history, 1).stats.unconfirmed_ops = 2);
     rejects(leaks::check, "oplog_bytes is 9", |history| last(history, 2).stats.oplog_bytes = 9);
@@ -14,7 +14,7 @@ fn at_rest_nothing_is_left_over() {
 }
 
 #[test]
-fn who_gives_up_an_unsubscribe_before_the_node_took_it_is_subscribed() {
+fn an_unsubscribe_cancelled_before_it_starts_keeps_the_subscription() {
     let begun_at = |begun: Option<u64>| {
         move |history: &mut History| {
             let is_it = |asked: &&Asked| matches!(asked.ask, Ask::Subscribe { .. });
@@ -33,7 +33,7 @@ fn who_gives_up_an_unsubscribe_before_the_node_took_it_is_subscribed() {
 }
 
 #[test]
-fn caps_hold() {
+fn exceeding_a_gauge_or_backlog_limit_is_a_violation() {
     rejects(bounds::check, "memory_bytes", |history| last(history, 0).stats.memory_bytes = usize::MAX);
     rejects(bounds::check, "oplog_bytes", |history| {
         calm(history, 0, 10_000).for_each(|seen| seen.stats.oplog_bytes = 1 << 30);
@@ -59,7 +59,7 @@ fn caps_hold() {
 }
 
 #[test]
-fn caps_of_what_waits_and_of_memory_hold() {
+fn exceeding_a_limit_on_pending_work_or_memory_is_a_violation() {
     rejects(bounds::check, "queued_bytes", |history| last(history, 0).stats.queued_bytes = usize::MAX);
     rejects(bounds::check, "was granted `SADD set c`", |history| {
         asked(history, "SADD set c").memory_bytes = usize::MAX;
@@ -73,7 +73,7 @@ fn caps_of_what_waits_and_of_memory_hold() {
 }
 
 #[test]
-fn at_rest_nobody_speaks_of_the_dead_of_whom_no_row_is_left() {
+fn an_idle_cluster_must_forget_dead_origins_without_entries() {
     let check = leaks::check;
     let dead = truth().processes.iter().find(|process| process.until.is_some()).unwrap().origin;
     let release = |history: &mut History| (0..3).for_each(|node| last(history, node).held = false);
@@ -84,12 +84,12 @@ fn at_rest_nobody_speaks_of_the_dead_of_whom_no_row_is_left() {
     let mut history = truth();
     release(&mut history);
     last(&mut history, 1).authors.insert(dead);
-    assert!(check(&history).is_kept(), "of whom there is a row: {:?}", check(&history));
+    assert!(check(&history).is_kept(), "an origin with entries is kept: {:?}", check(&history));
     // A node keeps records of removals for the nodes that were absent when it joined, and keeps their authors.
     (0..3).for_each(|node| last(&mut history, node).authors.clear());
     assert!(!check(&history).is_kept());
     last(&mut history, 0).expects_strangers = true;
-    assert!(check(&history).is_kept(), "for whom nobody has met: {:?}", check(&history));
+    assert!(check(&history).is_kept(), "origins are kept for nodes not met yet: {:?}", check(&history));
     rejects(check, "for somebody who was silent, and nobody was", |history| {
         history.plan.settings.grace_ms = 600_000;
     });
@@ -111,7 +111,7 @@ fn at_rest_nobody_speaks_of_the_dead_of_whom_no_row_is_left() {
 }
 
 #[test]
-fn at_rest_no_key_is_stored_that_nobody_sees() {
+fn an_idle_cluster_must_not_store_invisible_keys() {
     rejects(leaks::check, "of which readers saw", |history| last(history, 0).stats.keys += 1);
     // A node with a data file is absent.
     let mut history = truth();
@@ -130,7 +130,7 @@ fn at_rest_no_key_is_stored_that_nobody_sees() {
     history.samples.insert(looked.unwrap() + 1, again);
     assert!(leaks::check(&history).is_kept(), "{:?}", leaks::check(&history));
     let judged = leaks::check(&history).judged;
-    assert_eq!(judged, leaks::check(&truth()).judged, "it has its say");
+    assert_eq!(judged, leaks::check(&truth()).judged, "the extra sample must not reduce the number of checks");
     last(&mut history, 0).stats.keys += 1;
     assert!(!leaks::check(&history).is_kept());
 }

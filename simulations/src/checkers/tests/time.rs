@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_lock_with_a_life_is_its_winner_s_until_that_is_over() {
+fn a_lock_with_a_ttl_has_one_holder_until_it_expires() {
     let wins = |history: &mut History, at: u64| {
         let other = asked(history, "SET lease theirs NX EX 5");
         (other.at, other.answer) = (at, Some((at + 10, Ok(Reply::Ok))));
@@ -19,7 +19,7 @@ fn a_lock_with_a_life_is_its_winner_s_until_that_is_over() {
 }
 
 #[test]
-fn what_has_a_life_is_shown_until_its_deadline() {
+fn a_key_with_a_ttl_must_be_visible_exactly_until_its_deadline() {
     let reads = |history: &mut History, reply: Reply| {
         let reads = history
             .asked
@@ -39,7 +39,7 @@ fn set_clock(history: &mut History, at_ms: u64, node: usize, ahead_ms: i64) {
 }
 
 #[test]
-fn of_two_who_give_a_key_a_life_the_longer_holds() {
+fn the_later_of_two_concurrent_expiries_wins() {
     let check = lives::check;
     for wrong in [5, -1, 8] {
         rejects(check, "was to live for (9, 9) s", |history| answer(history, "TTL mortal", Reply::Integer(wrong)));
@@ -63,7 +63,7 @@ fn of_two_who_give_a_key_a_life_the_longer_holds() {
 }
 
 #[test]
-fn of_clocks_that_are_set_each_moment_is_judged_by_what_they_showed() {
+fn clock_skew_excuses_only_anomalies_near_the_time_of_the_skew() {
     let mut history = truth();
     set_clock(&mut history, 9_500, 1, -10_000);
     assert!(deadlines::check(&history).is_kept());

@@ -1,4 +1,4 @@
-//! Hosts that are half broken: one protocol passes, the other does not.
+//! Hosts on which either UDP or TCP is blocked, but not both.
 
 use headcount::Presence;
 
@@ -18,7 +18,7 @@ fn block_streams(from: usize, to: usize) -> Fault {
 }
 
 impl CoreWorld {
-    /// Takes and gives back locks on a node, whose homes are everywhere; returns how long the slowest call took.
+    /// Acquires and releases locks with various home nodes, and returns the longest time that one took, in ms.
     fn slowest_lock(&mut self, node: usize) -> u64 {
         let mut slowest = 0;
         for lock in 0..20 {
@@ -35,7 +35,7 @@ impl CoreWorld {
 }
 
 #[test]
-fn a_host_whose_datagrams_are_blocked_lives_by_its_links() {
+fn a_host_with_blocked_datagrams_stays_up_through_its_links() {
     let mut world = world(5);
     world.split(&[HOST], &OTHERS, block_datagrams);
     for _ in 0..20 {
@@ -45,15 +45,14 @@ fn a_host_whose_datagrams_are_blocked_lives_by_its_links() {
         assert!(took < 500, "{took} ms");
     }
     world.inject(&Fault::PowerOff { node: HOST });
-    world.until("its death is seen", 5_000, |world| {
+    world.until("its failure is detected", 5_000, |world| {
         OTHERS.iter().all(|node| world.state_of(*node, HOST) != Some(headcount::MemberState::Up))
     });
 }
 
-/// Gossip takes the links: who joins learns of a host that it gets no datagram from, and such a host learns who has
-/// joined.
+/// Gossip falls back to links, so a joining node and a host without UDP still discover each other.
 #[test]
-fn nodes_join_whose_datagrams_or_those_of_others_are_blocked() {
+fn nodes_can_join_while_one_host_has_blocked_datagrams() {
     for (host, joiner) in [(0, 4), (4, 0), (2, 2), (0, 0), (4, 4)] {
         let mut world = world(5);
         world.inject(&Fault::Crash { node: joiner });
@@ -71,7 +70,7 @@ fn nodes_join_whose_datagrams_or_those_of_others_are_blocked() {
 }
 
 #[test]
-fn a_host_whose_streams_are_blocked_is_no_home_and_holds_nobody_up() {
+fn a_host_with_blocked_streams_is_not_a_home_node_and_delays_no_peer() {
     type Block = fn(&mut CoreWorld);
     let blocks: [Block; 3] = [
         |world| world.split(&[HOST], &OTHERS, block_streams),
