@@ -1,20 +1,20 @@
-//! Makes mutants. README.md says what they are for, and `run` plays them.
+//! Applies mutants for mutation testing. README.md explains their purpose, and the `run` script tests them.
 //!
-//!     mutate TREE             tells which mutants cannot be made of the sources in this tree
-//!     mutate TREE MUTANT      makes one; each file that it changes is kept beside itself, with `.true` behind its name
+//!     mutate TREE             lists the mutants that no longer apply to the sources in this tree
+//!     mutate TREE MUTANT      applies one; each changed file is backed up with the suffix `.true`
 //!
-//! A mutant has texts of the protocol's sources, and what takes their place. Each occurs once, in whatever file, and
-//! blanks do not count: so a mutant outlives it when lines are moved or wrapped anew.
+//! A mutant lists fragments of the protocol's sources and their replacements. Each fragment must occur exactly once, in
+//! any file. Whitespace is ignored, so a mutant still applies after code is moved or reformatted.
 
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-/// Where the protocol is.
+/// The directories that contain the protocol's sources.
 const SOURCES: [&str; 2] = ["presence-actor/src", "cluster/src"];
 
-/// A file, and its text without blanks: each byte with its place.
+/// A source file, with its non-whitespace bytes and the offset of each.
 struct Source {
     path: PathBuf,
     text: String,
@@ -53,7 +53,7 @@ fn make(tree: &Path, mutant: &str) -> Result<(), String> {
     let mut sources = sources(tree)?;
     let mut replacements =
         replacements(&tree.join("simulations/mutants").join(mutant).with_extension("txt"), &sources)?;
-    // The last first, so that the places of the others stay.
+    // Replace from the end, so that earlier offsets stay valid.
     replacements.sort_by_key(|(_, place, _)| std::cmp::Reverse(place.start));
     for (at, place, new) in replacements {
         let Source { path, text, .. } = &mut sources[at];
@@ -96,7 +96,7 @@ impl Source {
     }
 }
 
-/// What a mutant replaces: the file, the place there, and the new text. They stand behind lines `replace` and `by`.
+/// Parses a mutant's `replace` and `by` sections. Returns the file index, byte range and new text of each replacement.
 fn replacements(mutant: &Path, sources: &[Source]) -> Result<Vec<(usize, Range<usize>, String)>, String> {
     let name = mutant.file_stem().unwrap_or_default().display();
     let text = fs::read_to_string(mutant).map_err(|error| format!("{name}: {error}"))?;
@@ -109,7 +109,7 @@ fn replacements(mutant: &Path, sources: &[Source]) -> Result<Vec<(usize, Range<u
     if replacements.is_empty() { Err(format!("{name} replaces nothing")) } else { Ok(replacements) }
 }
 
-/// The file and the place of a text that occurs once.
+/// Returns the file index and byte range of a fragment, which must occur exactly once.
 fn find(sources: &[Source], old: &str) -> Result<(usize, Range<usize>), String> {
     let wanted: Vec<u8> = old.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
     let Some(first) = wanted.first() else { return Err("it replaces an empty text".to_owned()) };

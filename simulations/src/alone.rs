@@ -63,14 +63,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_history_has_its_seed_s_randomness_from_its_first_moment() {
+    fn a_run_is_seeded_from_its_start() {
         let draw = |seed| alone(seed, || RandomState::new().hash_one(1)).unwrap();
         assert_eq!(draw(7), draw(7));
         assert_ne!(draw(7), draw(8));
     }
 
     #[test]
-    fn a_panic_comes_back_as_words_with_its_place() {
+    fn a_panic_is_returned_as_a_message_with_its_location() {
         let words = alone(1, || assert_eq!(1 + 1, 3, "arithmetic")).unwrap_err();
         assert!(words.contains("arithmetic") && words.contains("alone.rs"), "{words}");
     }

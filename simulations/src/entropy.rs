@@ -1,38 +1,38 @@
-//! Randomness from the seed, for code that asks the operating system for it.
+//! Seeded randomness for code that gets its entropy from the operating system.
 //!
-//! The keys of hash maps and the generators of chitchat come from `getrandom`, which no seam of ours reaches. So this
-//! crate defines that symbol itself: the dynamic loader prefers a program's own definition over the C library's, and
-//! all who ask get here. A thread that is armed gets numbers from its seed, every other thread the system call's.
-//! Invariant: one thread, one stream. So a history owns a thread, arms it as the first thing that happens on it, before
-//! any map or generator exists there, and never leaves it.
+//! Hash map keys and chitchat's generators come from `getrandom`, where no seed can be injected. This crate therefore
+//! defines that symbol itself: the dynamic loader prefers a program's own definition to the C library's, so every
+//! caller reaches ours. A seeded thread gets numbers derived from its seed, and other threads use the system call.
+//! Invariant: each thread has one random stream. A run therefore has its own thread, seeds it before any map or
+//! generator exists there, and never moves to another thread.
 //!
-//! This is the one file of this crate with `unsafe` in it: a symbol of the C library cannot be taken over without.
+//! This is the only file in this crate that uses `unsafe`, which overriding a C library symbol requires.
 
 #![allow(unsafe_code)]
 
 use std::cell::Cell;
 
 thread_local! {
-    /// The state of this thread's stream. Neither its first use nor the thread's end runs code of ours, so that it can
-    /// be asked at any moment.
+    /// The state of this thread's random stream. It has no initializer or destructor to run, so it can be read at any
+    /// time.
     static STREAM: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// Makes a number out of a seed and what it is for: different for each, and always the same.
+/// Derives a number from a seed and a purpose. The result is deterministic, and differs for each purpose.
 pub fn derive(seed: u64, purpose: u64) -> u64 {
     scramble(seed ^ scramble(purpose.wrapping_add(0x9e37_79b9_7f4a_7c15)))
 }
 
-/// Lets everything random on this thread follow from `seed` from here on.
+/// Derives all further randomness on this thread from `seed`.
 ///
 /// # Panics
-/// When this process asks another function for randomness than ours: a history would then differ each time.
+/// If `getrandom` does not resolve to the definition in this crate, because runs would then not be reproducible.
 pub fn arm(seed: u64) {
-    assert!(is_interposed(), "`getrandom` is not the one of this crate: simulations need Linux and a dynamic loader");
+    assert!(is_interposed(), "`getrandom` is not overridden: simulations need Linux and a dynamic loader");
     STREAM.set(Some(seed));
 }
 
-/// The next 64 bits of an armed thread (`SplitMix64`), or `None`.
+/// Returns the next 64 bits of a seeded thread (`SplitMix64`), or `None` if the thread is not seeded.
 fn next() -> Option<u64> {
     let state = STREAM.get()?.wrapping_add(0x9e37_79b9_7f4a_7c15);
     STREAM.set(Some(state));
@@ -49,21 +49,21 @@ fn scramble(mut bits: u64) -> u64 {
 mod symbol {
     use std::ffi::{c_uint, c_void};
 
-    /// Takes the place of the C library's function of this name, with its contract.
+    /// Replaces the C library's function of the same name, and has the same contract.
     ///
     /// # Safety
-    /// `buffer` must be valid for writes of `length` bytes; with a length of 0, which is how others probe for the
-    /// function, it is not looked at.
+    /// `buffer` must be valid for writes of `length` bytes. It is not accessed if `length` is 0, which is how callers
+    /// probe for the function.
     #[unsafe(no_mangle)]
     unsafe extern "C" fn getrandom(buffer: *mut c_void, length: usize, flags: c_uint) -> isize {
         let mut written = 0;
         while written < length {
             let Some(bits) = super::next() else {
-                // SAFETY: the caller's promise, handed on to the system call that he means.
+                // SAFETY: the system call has the same requirements, which the caller has met.
                 return unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) as isize };
             };
             let count = (length - written).min(size_of::<u64>());
-            // SAFETY: `written + count <= length`, and the caller promised that many bytes.
+            // SAFETY: `written + count <= length`, and the caller guarantees `length` writable bytes.
             unsafe {
                 let place = buffer.cast::<u8>().add(written);
                 std::ptr::copy_nonoverlapping(bits.to_le_bytes().as_ptr(), place, count);
@@ -80,13 +80,13 @@ mod symbol {
     }
 }
 
-/// Whether whoever looks for `getrandom` in this process finds ours.
+/// Whether `getrandom` resolves to this crate's definition in this process.
 #[cfg(target_os = "linux")]
 pub fn is_interposed() -> bool {
     symbol::is_ours()
 }
 
-/// Whether whoever looks for `getrandom` in this process finds ours.
+/// Whether `getrandom` resolves to this crate's definition in this process.
 #[cfg(not(target_os = "linux"))]
 pub fn is_interposed() -> bool {
     false
@@ -104,25 +104,25 @@ mod tests {
             if let Some(seed) = seed {
                 arm(seed);
             }
-            // The second map of a thread has keys of its own, made from the first's.
+            // A thread's second map has different keys, which are derived from those of the first.
             [RandomState::new().hash_one(1), RandomState::new().hash_one(1), next().unwrap_or_default()]
         });
         thread.join().unwrap()
     }
 
     #[test]
-    fn the_keys_of_maps_follow_from_the_seed() {
+    fn hash_map_keys_are_derived_from_the_seed() {
         assert_eq!(draws(Some(7)), draws(Some(7)));
         assert_ne!(draws(Some(7)), draws(Some(8)));
     }
 
     #[test]
-    fn a_thread_that_is_not_armed_gets_true_randomness() {
+    fn an_unseeded_thread_gets_system_randomness() {
         assert_ne!(draws(None), draws(None));
     }
 
     #[test]
-    fn what_is_derived_differs_by_seed_and_by_purpose() {
+    fn derived_numbers_differ_by_seed_and_by_purpose() {
         assert_eq!(derive(1, 2), derive(1, 2));
         assert_ne!(derive(1, 2), derive(2, 1));
         assert_ne!(derive(1, 2), derive(1, 3));

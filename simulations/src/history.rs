@@ -1,7 +1,7 @@
-//! What was asked, answered, heard and seen while a plan played: all that checkers know.
+//! The history of a run: its requests, replies, received messages and node samples. It is the checkers' only input.
 //!
-//! A history is data, so that a checker can be shown a false one. Times are milliseconds of virtual time since the
-//! beginning; clients and nodes are the plan's numbers, processes are named by their [`Origin`], which no two share.
+//! A history is plain data, so a test can give a checker a faulty one. Times are milliseconds of virtual time since the
+//! start. Clients and nodes are identified by their numbers in the plan, and processes by their unique [`Origin`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
@@ -14,80 +14,80 @@ use headcount_cluster::Origin;
 use crate::plan::{Ask, FaultKind, Plan};
 use crate::stage::Carried;
 
-/// Sequence numbers by origin: what a node knows.
+/// A version vector: the highest sequence number that a node has applied from each origin.
 pub type Vector = BTreeMap<Origin, u64>;
 
-/// What the keys begin with under which those stand who are present under a topic.
+/// The prefix of the keys that store the presences of each topic.
 pub const PRESENCE_PREFIX: &str = "headcount:presence:";
 
-/// How long before the end all keys are looked at for the first time.
+/// How long before the end of a run all keys are first sampled, in milliseconds.
 pub const BEFORE_THE_END_MS: u64 = 2_000;
 
-/// A plan, and what came of it.
+/// A plan and the record of its execution.
 #[derive(Debug, Clone)]
 pub struct History {
     /// The plan.
     pub plan: Plan,
-    /// What clients asked, in the order in which they did.
+    /// The clients' requests, in the order in which they were made.
     pub asked: Vec<Asked>,
-    /// What subscribers heard, in the order in which each did.
+    /// The events that subscribers received, in the order of delivery for each subscriber.
     pub heard: Vec<Heard>,
-    /// What those who follow keys and topics knew in the end.
+    /// The final copies held by the watchers of keys and topics.
     pub copied: Vec<Copied>,
     /// The processes that ran.
     pub processes: Vec<Process>,
-    /// What each knew when it was ready.
+    /// The version vector of each process when it became ready.
     pub readied: Vec<Readied>,
-    /// All nodes, at regular moments and after each fault.
+    /// Samples of all nodes, taken at regular intervals and after each fault.
     pub samples: Vec<Sample>,
-    /// When all that was left of faults was taken back.
+    /// When the remaining faults were healed.
     pub calm_at: u64,
-    /// How often faults did something.
+    /// How often each kind of fault took effect.
     pub occurred: BTreeMap<FaultKind, u64>,
-    /// What passed between nodes.
+    /// The total traffic between nodes.
     pub carried: Carried,
-    /// The world's trace.
+    /// The hash of the world's trace.
     pub trace_hash: u64,
 }
 
-/// Something that was asked.
+/// A client's request and its outcome.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Asked {
     /// The client.
     pub client: u32,
     /// The node.
     pub node: usize,
-    /// The process that was asked; `None` when none ran there, so nothing was.
+    /// The process that received the request, or `None` if no process was running on the node.
     pub process: Option<Origin>,
-    /// What was asked.
+    /// The request.
     pub ask: Ask,
-    /// When.
+    /// When the request was made.
     pub at: u64,
-    /// When the node took it, which is later when it stood still; `None` when it never did.
+    /// When the node began to execute it, which is later than `at` if the node was paused. `None` if it never did.
     pub begun: Option<u64>,
-    /// What the node knew immediately before, of forgotten origins too.
+    /// The node's version vector immediately before execution, including forgotten origins.
     pub saw: Vector,
-    /// Whether it was loading a snapshot then: readers see rows of it that `saw` does not cover yet.
+    /// Whether the node was loading a snapshot. If so, readers may see entries that `saw` does not cover yet.
     pub loading: bool,
-    /// Whether the node said then that it was ready.
+    /// Whether the node reported that it was ready.
     pub ready: bool,
-    /// What keys and rows were accounted for there then.
+    /// The node's accounted memory for keys and entries at that time.
     pub memory_bytes: usize,
-    /// On how many nodes, itself included, it has to be before it is answered.
+    /// How many nodes, including this one, must have the write before the reply.
     pub holders: usize,
-    /// The numbers of the operations that the node itself wrote for it at once, from and to, if any.
+    /// The first and last sequence numbers of the operations that the node wrote immediately for the request, if any.
     pub wrote: Option<(u64, u64)>,
-    /// How many nodes that ran, itself included, had those operations when it was answered; only of what waits for
-    /// others to have them.
+    /// How many running nodes, including this one, had those operations at the time of the reply. Set only for
+    /// acknowledged writes.
     pub had_by: Option<usize>,
-    /// When it was answered and how; `None` when it never was, because it was given up or the process died.
+    /// The time of the reply and its result. `None` if the request was cancelled or the process died first.
     pub answer: Option<(u64, Result<Reply, Error>)>,
-    /// When it was given up, if it was.
+    /// When the client cancelled the request, if it did.
     pub given_up: Option<u64>,
 }
 
 impl Asked {
-    /// Something that nobody was there to be asked.
+    /// Creates the record of a request that no process has received.
     pub fn of_nobody(client: u32, node: usize, ask: &Ask, at: u64) -> Self {
         Self {
             client,
@@ -108,19 +108,20 @@ impl Asked {
         }
     }
 
-    /// Whether the node knew then what another had written.
+    /// Whether the node had applied the writes of `other` when it executed this request.
     pub fn has_seen(&self, other: &Self) -> bool {
         let (Some(author), Some((_, last))) = (other.process, other.wrote) else { return false };
         self.saw.get(&author).is_some_and(|known| *known >= last)
     }
 
-    /// When it was done, if it takes no time: a process that stands still does it later than it was asked.
+    /// When the request took effect, assuming that it takes no time. A paused process executes it later than it was
+    /// made.
     pub fn done_at(&self) -> u64 {
         self.begun.unwrap_or(self.at)
     }
 }
 
-/// Something that a subscriber heard.
+/// An event that a subscriber received.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Heard {
     /// The client.
@@ -131,139 +132,139 @@ pub struct Heard {
     pub process: Origin,
     /// The topic of the subscription, or its pattern.
     pub topic: String,
-    /// Whether it is to a pattern.
+    /// Whether `topic` is a pattern.
     pub is_pattern: bool,
-    /// Which of this client's subscriptions to the topic it was, from 0.
+    /// The index of the subscription among this client's subscriptions to the topic, from 0.
     pub subscription: u32,
-    /// When.
+    /// When the event was received.
     pub at: u64,
-    /// What its node knew then, of forgotten origins too.
+    /// The node's version vector at that time, including forgotten origins.
     pub saw: Vector,
-    /// In which of its reader's turns: all that is heard in one turn had been waiting when it began.
+    /// The reader's turn. All events received in one turn were already queued when the turn began.
     pub turn: u64,
-    /// What.
+    /// The event.
     pub event: Event,
 }
 
-/// What somebody knows who is told of changes.
+/// A watcher's copy of a key, built from change notifications.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Copied {
     /// The client.
     pub client: u32,
     /// The node.
     pub node: usize,
-    /// The process, under its incarnation when this began.
+    /// The origin of the process when the watch began.
     pub process: Origin,
-    /// The key; of a topic, that under which its rows stand.
+    /// The key. For a topic, this is the key that stores its presences.
     pub key: String,
-    /// What is there, by what was told; a list in the order of its elements' bytes.
+    /// The key's contents according to the notifications. List elements are sorted by their bytes.
     pub known: Shown,
-    /// How often it was told that something is missing, and began anew.
+    /// How often the watcher received a gap and rebuilt its copy.
     pub gaps: u64,
-    /// The first that was told and did not fit what was known, and when.
+    /// The time and description of the first notification that was inconsistent with the copy.
     pub misfit: Option<(u64, String)>,
 }
 
 /// A process that ran.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Process {
-    /// Where.
+    /// The node on which it ran.
     pub node: usize,
-    /// Its origin. A process that takes a new incarnation has another entry for each.
+    /// Its origin. A process that changes its incarnation has one record for each incarnation.
     pub origin: Origin,
-    /// Since when.
+    /// When it started.
     pub from: u64,
-    /// Until when, and how it ended; `None` when it ran to the end.
+    /// When and how it ended, or `None` if it ran until the end.
     pub until: Option<(u64, End)>,
 }
 
-/// A process that is ready from now on.
+/// The moment at which a process became ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Readied {
     /// Its origin.
     pub origin: Origin,
-    /// When.
+    /// When it became ready.
     pub at: u64,
-    /// What it knew, of forgotten origins too.
+    /// Its version vector at that time, including forgotten origins.
     pub knew: Vector,
 }
 
 /// How a process ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
-    /// It died.
+    /// It crashed or lost power.
     Died,
-    /// It left.
+    /// It left gracefully.
     Left,
-    /// It goes on under another incarnation.
+    /// It continued under a new incarnation.
     Reincarnated,
 }
 
-/// All nodes at one moment.
+/// The state of all nodes at one moment.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Sample {
-    /// When.
+    /// When the sample was taken.
     pub at: u64,
-    /// Each node; `None` where no process runs.
+    /// The state of each node, or `None` if no process is running on it.
     pub nodes: Vec<Option<Seen>>,
-    /// What had passed between nodes until then.
+    /// The total traffic between nodes so far.
     pub carried: Carried,
-    /// How many snapshots a fault had broken until then: when one breaks is not in the plan.
+    /// How many snapshot transfers faults have interrupted so far. The plan does not determine when that happens.
     pub broken_snapshots: u64,
 }
 
-/// A node as it was seen.
+/// The sampled state of one node.
 #[derive(Debug, Clone, PartialEq)]
-// Each is a state of its own: a node that is ready may stand still, load and hold.
+// The flags are independent: a ready node can also be paused, load a snapshot and retain dead origins.
 #[allow(clippy::struct_excessive_bools)]
 pub struct Seen {
     /// Its origin.
     pub origin: Origin,
     /// Whether it is ready.
     pub ready: bool,
-    /// Whether it stands still.
+    /// Whether it is paused.
     pub paused: bool,
-    /// Whether it loads a snapshot.
+    /// Whether it is loading a snapshot.
     pub loading: bool,
-    /// What it holds of the others that are not Gone, by their origins.
+    /// The states that it assigns to the other members that are not Gone, by origin.
     pub members: BTreeMap<Origin, MemberState>,
-    /// How often any of them has gone Down there: some are Up again before anybody looks.
+    /// How often it has marked a member Down. A member can be Up again before the next sample.
     pub suspicions: u64,
     /// The peers that it is linked to.
     pub linked: Vec<Origin>,
-    /// A number that is equal where the same rows are held.
+    /// A hash of its entries, which is equal on nodes that hold the same entries.
     pub digest: u64,
-    /// How often its rows may have changed.
+    /// A counter that increases whenever its entries may have changed.
     pub changes: u64,
-    /// What it knows.
+    /// Its version vector.
     pub vector: Vector,
-    /// What it knew of dead origins when it forgot them.
+    /// The last sequence numbers of the dead origins that it has forgotten.
     pub forgotten: Vector,
-    /// Whether it keeps dead origins for somebody who was given up for its silence.
+    /// Whether it retains dead origins for a peer that timed out.
     pub held: bool,
-    /// Whether it keeps what it erased, and those who wrote that, for somebody whom it has never met.
+    /// Whether it retains tombstones, and their authors' origins, for a node that it has never met.
     pub expects_strangers: bool,
-    /// In the last sample, whose rows it holds.
+    /// The origins whose entries it holds. Set only in the final samples.
     pub authors: BTreeSet<Origin>,
-    /// Its counts.
+    /// Its statistics.
     pub stats: Stats,
-    /// How many messages it has dropped that each peer should have been sent, where it dropped any.
+    /// How many outgoing messages it has dropped for each peer. Peers with none are omitted.
     pub dropped_for: BTreeMap<Origin, u64>,
-    /// How many messages of each publisher it has dropped, where it dropped any.
+    /// How many messages it has dropped from each publisher. Publishers with none are omitted.
     pub dropped_of: BTreeMap<Origin, u64>,
-    /// What readers see under the keys to which the plan's clients add owned rows; in the last sample, and in that of
-    /// [`BEFORE_THE_END_MS`] before, under all keys that they speak of.
+    /// The visible contents of the keys to which the plan's clients add ephemeral entries. The last sample, and the one
+    /// taken [`BEFORE_THE_END_MS`] earlier, cover every key that the clients use.
     pub keys: Keys,
-    /// The topics that somebody anywhere subscribes to, as this node knows.
+    /// The topics that have a subscriber on any node, as far as this node knows.
     pub topics: Vec<Bytes>,
 }
 
-/// What readers see, by keys. Samples share it as long as nothing changes in it.
+/// The visible contents of keys. Consecutive samples share one map until it changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Keys(Arc<BTreeMap<String, Shown>>);
 
 impl Keys {
-    /// Whether it is one and the same, so that nothing can be different.
+    /// Whether both share the same map, in which case they are equal.
     pub fn is_shared_with(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
@@ -284,16 +285,16 @@ impl Deref for Keys {
 }
 
 impl DerefMut for Keys {
-    /// Whoever changes it has his own from then on.
+    /// Copies the map first if it is shared.
     fn deref_mut(&mut self) -> &mut Self::Target {
         Arc::make_mut(&mut self.0)
     }
 }
 
-/// What readers see under a key.
+/// The visible contents of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Shown {
-    /// Nothing.
+    /// The key does not exist.
     Missing,
     /// A string.
     Value(Bytes),

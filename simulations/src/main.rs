@@ -1,7 +1,7 @@
-//! The program `headcount-simulations`: plays plans, judges them, makes them smaller, reports.
+//! The `headcount-simulations` CLI: runs, checks and shrinks plans, and writes reports.
 //!
-//! It exits with 0 when all promises were kept, 1 when one was broken, 2 when it was asked for something that makes no
-//! sense, 130 when Ctrl-C ended a swarm, 141 when nobody read to the end what it says.
+//! Exit codes: 0 if all guarantees held, 1 if one was violated, 2 for invalid usage or another error, 130 if Ctrl-C
+//! interrupted a swarm, and 141 if standard output was closed early.
 
 mod program;
 

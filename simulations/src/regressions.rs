@@ -1,8 +1,8 @@
-//! Seeds that once found something, and what.
+//! Regression seeds: seeds that once exposed a bug.
 //!
-//! They are in `regressions.toml`, a line of reason with each. A seed means a plan only as long as nobody changes its
-//! scenario; so one that a change of the drawing makes harmless stays what it is, a seed among others, and the finding
-//! itself has a test where it was mended.
+//! They are listed in `regressions.toml`, each with a one-line reason. A seed produces the same plan only while its
+//! scenario is unchanged. A change to the generator can therefore turn it into an ordinary seed, so each bug also has
+//! its own test next to the fix.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::plan::Plan;
 use crate::scenarios;
 use crate::trial::Where;
 
-/// A seed that found something.
+/// A seed that once exposed a bug.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Regression {
@@ -20,13 +20,13 @@ pub struct Regression {
     pub scenario: String,
     /// The seed.
     pub seed: u64,
-    /// How many nodes.
+    /// The number of nodes.
     pub nodes: usize,
-    /// How many minutes.
+    /// The length of the fault phase, in minutes.
     pub minutes: u64,
-    /// Where.
+    /// The world to run it in.
     pub world: Where,
-    /// What it found.
+    /// The bug that it exposed.
     pub why: String,
 }
 
@@ -37,20 +37,20 @@ struct File {
     regression: Vec<Regression>,
 }
 
-/// All of them.
+/// Returns all regression seeds.
 ///
 /// # Panics
-/// When the file, which is part of the program, is none.
+/// If `regressions.toml`, which is compiled in, is invalid.
 pub fn all() -> Vec<Regression> {
     let file: Result<File, _> = toml::from_str(include_str!("../regressions.toml"));
     file.expect("regressions.toml is checked by a test").regression
 }
 
 impl Regression {
-    /// Its plan.
+    /// Generates the seed's plan.
     ///
     /// # Panics
-    /// When there is no such scenario.
+    /// If the scenario does not exist.
     pub fn plan(&self) -> Plan {
         let scenario = scenarios::by_name(&self.scenario).expect("regressions.toml is checked by a test");
         scenario.plan(self.seed, self.nodes, Duration::from_mins(self.minutes))

@@ -1,16 +1,16 @@
-//! Makes a plan smaller that breaks a promise, as long as the smaller one breaks it too.
+//! Plan shrinking: minimizes a plan that violates a guarantee, while preserving the violation.
 //!
-//! Delta debugging (Zeller and Hildebrandt, 2002): leave out half of the steps, quarters, eighths, down to single ones.
-//! Before that what usually goes at once: all after the breach, whole nodes, whole clients, whole kinds of faults;
-//! after it, settings that do not matter. Whoever shrinks says what "breaks it too" means by playing the candidate; the
-//! number of candidates is bounded, because each one is a whole history.
+//! This is delta debugging (Zeller and Hildebrandt, 2002): it removes half of the steps, then quarters, eighths and
+//! finally single steps. It first tries larger cuts that often succeed: everything after the violation, whole nodes,
+//! whole clients and whole kinds of fault. Last, it resets the settings to their defaults. The caller decides whether a
+//! candidate still fails. The number of candidates is bounded, because each one costs a complete run.
 
 use std::collections::BTreeSet;
 
 use crate::plan::{Event, Fault, FaultKind, Plan, Settings, Step};
 
-/// Shrinks a plan. `still_breaks` plays a candidate; it is called at most `tries` times. Returns the smallest plan that
-/// broke the promise, which is the given one when nothing smaller did.
+/// Shrinks a plan. `still_fails` runs a candidate and returns whether it still fails; it is called at most `tries`
+/// times. Returns the smallest failing plan that was found, which is the original if no smaller one fails.
 pub fn shrink(plan: &Plan, tries: usize, still_breaks: &mut dyn FnMut(&Plan) -> bool) -> Plan {
     let mut shrinking = Shrinking { best: plan.clone(), tries, still_breaks };
     loop {
@@ -26,7 +26,7 @@ pub fn shrink(plan: &Plan, tries: usize, still_breaks: &mut dyn FnMut(&Plan) -> 
     }
 }
 
-/// What gets smaller: nodes, steps, length.
+/// The quantities that shrinking reduces: nodes, steps and duration.
 fn size(plan: &Plan) -> (usize, usize, u64) {
     (plan.nodes, plan.steps.len(), plan.storm_ms)
 }
@@ -38,7 +38,7 @@ struct Shrinking<'a> {
 }
 
 impl Shrinking<'_> {
-    /// Takes the candidate for the best when it breaks the promise.
+    /// Runs the candidate, and keeps it as the best plan if it still fails. Returns whether it was kept.
     fn offer(&mut self, candidate: Plan) -> bool {
         if self.tries == 0 || candidate == self.best {
             return false;
@@ -56,7 +56,7 @@ impl Shrinking<'_> {
         self.offer(candidate)
     }
 
-    /// Ends the storm earlier: at half, three quarters, seven eighths.
+    /// Shortens the fault phase: to a half, then to three quarters, seven eighths and so on.
     fn shorten(&mut self) {
         let mut part = 2;
         while part <= 32 && self.tries > 0 {
@@ -78,7 +78,7 @@ impl Shrinking<'_> {
         }
     }
 
-    /// Leaves out kinds of faults and clients.
+    /// Removes whole kinds of fault and whole clients.
     fn drop_groups(&mut self) {
         let kinds: BTreeSet<FaultKind> = self.best.faults().map(|(_, fault)| fault.kind()).collect();
         for kind in kinds {
@@ -95,7 +95,7 @@ impl Shrinking<'_> {
         self.offer_steps(steps);
     }
 
-    /// Leaves out runs of steps: halves, quarters, down to single ones.
+    /// Removes ranges of steps: halves, then quarters, down to single steps.
     fn drop_steps(&mut self) {
         let mut run = self.best.steps.len().div_ceil(2);
         while run > 0 && self.tries > 0 {
@@ -125,7 +125,7 @@ fn client_of(step: &Step) -> Option<u32> {
     }
 }
 
-/// The plan without a node and all that was about it; those after it move up.
+/// Returns the plan without a node and the steps that involve it. Higher node numbers are decremented.
 fn without_node(plan: &Plan, gone: usize) -> Plan {
     let moved = |node: usize| if node > gone { node - 1 } else { node };
     let mut steps = Vec::new();
@@ -142,7 +142,7 @@ fn without_node(plan: &Plan, gone: usize) -> Plan {
 }
 
 impl Fault {
-    /// The nodes that it is about, one of them twice when it is one.
+    /// The two nodes that the fault involves. A fault of a single node lists that node twice.
     fn nodes(&self) -> [usize; 2] {
         let mut nodes = Vec::with_capacity(2);
         // Every fault names one or two nodes.
@@ -153,7 +153,7 @@ impl Fault {
         [nodes[0], nodes[nodes.len() - 1]]
     }
 
-    /// The same fault of other nodes.
+    /// Returns the same fault with its nodes renumbered.
     fn map_nodes(&self, map: impl Fn(usize) -> usize) -> Self {
         self.map_nodes_with(&mut |node| map(node))
     }
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn two_steps_that_matter_are_found_among_hundreds() {
+    fn two_relevant_steps_are_found_among_hundreds() {
         let plan = scenarios::by_name("rolling-deploy").unwrap().plan(1, 5, Duration::from_mins(5));
         let mut played = 0;
         let mut breaks = |candidate: &Plan| {
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plan_that_nothing_smaller_than_breaks_stays_and_tries_are_bounded() {
+    fn a_minimal_plan_is_unchanged_and_attempts_are_bounded() {
         let plan = scenarios::by_name("storm").unwrap().plan(1, 4, Duration::from_mins(1));
         let mut played = 0;
         let same = shrink(&plan, 50, &mut |_| {
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_node_the_others_move_up() {
+    fn removing_a_node_renumbers_the_others() {
         let plan = scenarios::by_name("storm").unwrap().plan(1, 4, Duration::from_mins(2));
         let fewer = without_node(&plan, 0);
         assert_eq!(fewer.nodes, 3);

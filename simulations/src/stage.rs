@@ -1,7 +1,7 @@
-//! What both worlds offer to whoever plays a plan: time, faults, nodes to speak to and to look at.
+//! The interface that both worlds offer for running a plan: time, fault injection and access to nodes.
 //!
-//! A stage decides nothing of what happens; it makes it happen. Nodes are numbers here. A stage is driven by one thread
-//! and deterministic: the same calls in the same order give the same history and the same
+//! A stage only executes calls and makes no decisions of its own. Nodes are identified by number. A stage is driven by
+//! one thread and is deterministic: the same calls in the same order produce the same history and the same
 //! [`trace_hash`](Stage::trace_hash).
 
 use std::collections::BTreeMap;
@@ -13,71 +13,71 @@ use headcount_cluster::Origin;
 
 use crate::plan::{Fault, FaultKind};
 
-/// A world in which a plan can be played.
+/// A world in which a plan can run.
 pub trait Stage {
-    /// Milliseconds of virtual time since the beginning.
+    /// Milliseconds of virtual time since the start.
     fn now_ms(&self) -> u64;
 
-    /// The same for what runs in processes: jobs ask it when something came of them.
+    /// Returns a function that reads the same time, for jobs that timestamp their results.
     fn clock(&self) -> Rc<dyn Fn() -> u64>;
 
-    /// Lets time pass until `at_ms`, and all that happens until then.
+    /// Advances virtual time to `at_ms`, executing everything that is due.
     fn advance_to(&mut self, at_ms: u64);
 
-    /// Changes the world.
+    /// Injects a fault.
     fn inject(&mut self, fault: &Fault);
 
-    /// Takes all faults back that are no deaths: everything passes, nobody stands still, clocks are right. Processes
-    /// that do not run stay so.
+    /// Heals all faults except deaths: restores the network, resumes paused processes and corrects clocks. Stopped
+    /// processes are not restarted.
     fn heal(&mut self);
 
-    /// A node as it is now; `None` when its process does not run.
+    /// Returns a node's current state, or `None` if its process is not running.
     fn look(&self, node: usize) -> Option<Look>;
 
-    /// Under which origin a node runs; `None` when its process does not.
+    /// Returns a node's current origin, or `None` if its process is not running.
     fn origin(&self, node: usize) -> Option<Origin>;
 
-    /// Lets something run in a node's process, from now on, in its turns and in its time: it does not while the process
-    /// is paused, and is dropped without another word when it dies. Returns false when the process does not run.
+    /// Spawns a job in a node's process. The job does not run while the process is paused, and is dropped if the
+    /// process dies. Returns false if the process is not running.
     fn run(&mut self, node: usize, job: LocalBoxFuture<'static, ()>) -> bool;
 
-    /// How often faults of each kind did something so far: a crash of a node that ran, a datagram that was lost, a
-    /// stream that was held up.
+    /// How often each kind of fault has taken effect so far, for example by crashing a running node, losing a datagram
+    /// or stalling a stream.
     fn occurred(&self) -> BTreeMap<FaultKind, u64>;
 
-    /// What was carried so far.
+    /// The total traffic between nodes so far.
     fn carried(&self) -> Carried;
 
     /// A hash of everything that was delivered, in order, with its time.
     fn trace_hash(&self) -> u64;
 }
 
-/// What passed between nodes.
+/// Counters of the traffic between nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Carried {
-    /// Datagrams delivered, and their bytes.
+    /// Datagrams delivered.
     pub datagrams: u64,
     /// Bytes of datagrams.
     pub datagram_bytes: u64,
-    /// Frames of links delivered, heartbeats not counted.
+    /// Link frames delivered, excluding heartbeats.
     pub frames: u64,
     /// Bytes of frames.
     pub frame_bytes: u64,
 }
 
-/// A node as it is at a moment.
+/// A node's state at one moment, with a handle to it.
 #[derive(Debug, Clone)]
 pub struct Look {
-    /// The node under its present incarnation.
+    /// The node's identity, with its current incarnation.
     pub me: Member,
-    /// What it holds of the others that are not Gone.
+    /// The states that it assigns to the other members that are not Gone.
     pub members: Vec<(Member, MemberState)>,
     /// The peers that it has a link to, sorted.
     pub linked: Vec<Member>,
-    /// Whether it has all that the cluster knew when it joined.
+    /// Whether it has loaded all the data that the cluster had when it joined.
     pub ready: bool,
-    /// Whether its process is stopped.
+    /// Whether its process is paused.
     pub paused: bool,
-    /// A handle whose rows are shared. Reading through it takes no time.
+    /// A handle that writes shared entries. Reads through it take no virtual time.
     pub presence: ClusterPresence,
 }

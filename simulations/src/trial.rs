@@ -1,8 +1,8 @@
-//! One plan, played and judged.
+//! Trials: running one plan and checking its history.
 //!
-//! Every trial has a thread of its own (see [`alone`]). A panic on it, whether of an invariant in a core or of a task
-//! of a node, is a broken promise like any other. What a trial found is named by its promise, so that a smaller plan
-//! can be asked whether it breaks the same.
+//! Each trial has its own thread (see [`alone`]). A panic on that thread, whether from an invariant in a core or from a
+//! node's task, is reported like any other violation. Violations are identified by their guarantee, so shrinking can
+//! test whether a smaller plan violates the same one.
 
 use std::fmt;
 
@@ -17,35 +17,35 @@ use crate::history::History;
 use crate::plan::{Fault, Plan};
 use crate::play;
 
-/// Where a plan is played.
+/// The world in which a plan runs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Where {
-    /// In the world of pure cores: fast, and for many nodes.
+    /// The world of pure state machines, which is fast and scales to many nodes.
     #[default]
     Core,
-    /// In the world of whole nodes.
+    /// The world of complete nodes.
     Full,
 }
 
-/// What came of a plan.
+/// The result of running and checking a plan.
 #[derive(Debug)]
 pub struct Trial {
     /// The plan.
     pub plan: Plan,
-    /// Where it was played.
+    /// The world in which it ran.
     pub world: Where,
-    /// What happened; `None` when it panicked.
+    /// The recorded history, or `None` if the run panicked.
     pub history: Option<History>,
-    /// What the checkers say; one of its own when it panicked.
+    /// The checkers' results. After a panic there is a single result, which describes the panic.
     pub verdicts: Vec<Verdict>,
 }
 
-/// What a panic counts as.
+/// The name of the guarantee that a panic violates.
 const NO_PANIC: &str = "no panic";
 
 impl Trial {
-    /// Plays a plan and judges what happened.
+    /// Runs a plan and checks its history.
     pub fn of(plan: &Plan, world: Where) -> Self {
         let (history, verdicts) = match played(plan, world) {
             Ok((history, verdicts)) => (Some(history), verdicts),
@@ -54,28 +54,28 @@ impl Trial {
         Self { plan: plan.clone(), world, history, verdicts }
     }
 
-    /// The promises that were broken.
+    /// The results of the guarantees that were violated.
     pub fn broken(&self) -> impl Iterator<Item = &Verdict> {
         self.verdicts.iter().filter(|verdict| !verdict.is_kept())
     }
 
-    /// Whether all promises were kept.
+    /// Whether all guarantees held.
     pub fn is_good(&self) -> bool {
         self.broken().next().is_none()
     }
 
-    /// Whether this promise was broken.
+    /// Whether the named guarantee was violated.
     pub fn breaks(&self, promise: &str) -> bool {
         self.broken().any(|verdict| verdict.promise == promise)
     }
 
-    /// The hash of the trace; 0 when it panicked.
+    /// The hash of the trace, or 0 if the run panicked.
     pub fn trace_hash(&self) -> u64 {
         self.history.as_ref().map_or(0, |history| history.trace_hash)
     }
 }
 
-/// The history and the verdicts, or what the panic said.
+/// Returns the history and the checkers' results, or the panic message.
 fn played(plan: &Plan, world: Where) -> Result<(History, Vec<Verdict>), String> {
     let plan = plan.clone();
     alone(plan.seed, move || {
@@ -90,14 +90,14 @@ fn play(plan: &Plan, world: Where) -> History {
         Where::Core => play::play(plan, &mut CoreWorld::of(plan)),
         Where::Full => Simulation::of_plan(plan)
             .configure(|config| config.keys.extend(key(plan)))
-            // What holds without disks has to hold with them.
+            // Guarantees must also hold with persistence enabled.
             .configure(|config| config.data_dir = (plan.seed % 3 == 2).then(|| "data".into()))
             .run(|world| play::play(plan, world)),
     }
 }
 
-/// The key of every fourth world: what holds without a key has to hold with one. The network cannot tell a sealed
-/// snapshot from other traffic, so where it has to break one there is none.
+/// The cluster key for every fourth seed, because guarantees must also hold with encryption. The simulated network
+/// cannot recognize an encrypted snapshot, so plans that interrupt a snapshot run without a key.
 fn key(plan: &Plan) -> Option<Key> {
     let breaks_snapshot = plan.faults().any(|(_, fault)| matches!(fault, Fault::BreakSnapshot { .. }));
     (plan.seed % 4 == 1 && !breaks_snapshot).then(|| KEY.parse().ok())?

@@ -1,65 +1,64 @@
-//! A plan in the making.
+//! The plan builder.
 //!
-//! Steps are written in any order, in pairs that belong together (a cut and its mending) or alone; finishing orders
-//! them and leaves out what would come after the storm, but for starts, which come at its end. What else a fault leaves
-//! behind is taken back by whoever plays the plan.
+//! Steps can be added in any order, singly or in pairs such as a cut and its repair. Finishing sorts them and drops
+//! those that would come after the fault phase, except for starts, which are moved to its end. The plan's runner heals
+//! any faults that remain.
 
 use std::time::Duration;
 
 use super::Dice;
 use crate::plan::{Ask, Event, Fault, Plan, Settings, Step, Via};
 
-/// A plan that is being drawn.
+/// A plan under construction.
 #[derive(Debug)]
 pub struct Draft {
-    /// The dice of whoever draws.
+    /// The random number generator.
     pub dice: Dice,
-    /// How many nodes there are.
+    /// The number of nodes.
     pub nodes: usize,
-    /// When clients and faults end, in milliseconds.
+    /// When the fault phase ends, and with it all requests and faults, in milliseconds.
     pub storm_ms: u64,
-    /// What the nodes are configured with. A scenario's nodes give up the silent sooner than production's, so that the
-    /// end of a grace is inside most stories.
+    /// The nodes' settings. The grace period is shorter than in production, so that it expires within most runs.
     pub settings: Settings,
     scenario: &'static str,
     seed: u64,
     steps: Vec<Step>,
 }
 
-/// How long nodes have to come to rest beyond the grace: a death is noticed, history pruned, the forgetting of origins
-/// agreed upon.
+/// The time allowed for quiescence in addition to the grace period: to detect a death, prune history and agree on which
+/// origins to forget.
 const CALM_MS: u64 = 60_000;
 
 impl Draft {
-    /// An empty draft.
+    /// Creates an empty builder.
     pub fn new(scenario: &'static str, seed: u64, nodes: usize, storm: Duration) -> Self {
         let settings = Settings { grace_ms: 20_000, ..Settings::default() };
         let storm_ms = storm.as_millis() as u64;
         Self { dice: Dice::new(seed), nodes, storm_ms, settings, scenario, seed, steps: Vec::new() }
     }
 
-    /// Something goes wrong, or ends going wrong.
+    /// Adds a fault, or the end of one.
     pub fn fault(&mut self, at_ms: u64, fault: Fault) {
         self.steps.push(Step { at_ms, event: Event::Fault(fault) });
     }
 
-    /// A client asks.
+    /// Adds a client's request.
     pub fn ask(&mut self, at_ms: u64, client: u32, node: usize, ask: Ask) {
         self.steps.push(Step { at_ms, event: Event::Ask { client, node, ask } });
     }
 
-    /// A client asks its node for a command.
+    /// Adds a command that a client sends to its node.
     pub fn command(&mut self, at_ms: u64, client: u32, node: usize, via: Via, words: impl Into<String>) {
         self.ask(at_ms, client, node, Ask::Command { via, words: words.into() });
     }
 
-    /// The same in both directions between two nodes.
+    /// Adds the same fault in both directions between two nodes.
     pub fn between(&mut self, at_ms: u64, a: usize, b: usize, fault: impl Fn(usize, usize) -> Fault) {
         self.fault(at_ms, fault(a, b));
         self.fault(at_ms, fault(b, a));
     }
 
-    /// What `from` say the others do not hear, until then.
+    /// Cuts all traffic from the nodes in `from` to those in `to`, until `until_ms`.
     pub fn silence(&mut self, at_ms: u64, until_ms: u64, from: &[usize], to: &[usize]) {
         for &from in from {
             for &to in to.iter().filter(|to| **to != from) {
@@ -69,13 +68,14 @@ impl Draft {
         }
     }
 
-    /// Two parts of the nodes that do not hear each other, until then.
+    /// Partitions two groups of nodes from each other until `until_ms`.
     pub fn partition(&mut self, at_ms: u64, until_ms: u64, one: &[usize], other: &[usize]) {
         self.silence(at_ms, until_ms, one, other);
         self.silence(at_ms, until_ms, other, one);
     }
 
-    /// A filter drops one protocol between a host and all others, in one direction or both, until then.
+    /// Blocks either streams or datagrams between a host and all other nodes, in one direction or both, until
+    /// `until_ms`.
     pub fn block(&mut self, at_ms: u64, until_ms: u64, host: usize) {
         let blocks_streams = self.dice.percent(60);
         let directions = self.dice.below(3);
@@ -95,26 +95,26 @@ impl Draft {
         }
     }
 
-    /// A process dies, with or without its machine, and another starts there later.
+    /// Crashes or powers off a node, and starts it again at `until_ms`.
     pub fn restart(&mut self, at_ms: u64, until_ms: u64, node: usize) {
         let fault = if self.dice.percent(50) { Fault::Crash { node } } else { Fault::PowerOff { node } };
         self.fault(at_ms, fault);
         self.fault(until_ms, Fault::Start { node });
     }
 
-    /// A process leaves and another starts there later.
+    /// Makes a node leave gracefully, and starts it again at `until_ms`.
     pub fn redeploy(&mut self, at_ms: u64, until_ms: u64, node: usize) {
         self.fault(at_ms, Fault::Leave { node });
         self.fault(until_ms, Fault::Start { node });
     }
 
-    /// A process stands still.
+    /// Pauses a process until `until_ms`.
     pub fn pause(&mut self, at_ms: u64, until_ms: u64, node: usize) {
         self.fault(at_ms, Fault::Pause { node });
         self.fault(until_ms, Fault::Resume { node });
     }
 
-    /// All clocks are wrong from the beginning on, by less than so much.
+    /// Skews every clock by up to `max_ms`, from the start of the run.
     pub fn set_all_clocks(&mut self, most_ms: i64) {
         for node in 0..self.nodes {
             let ahead_ms = self.off_by(most_ms);
@@ -122,12 +122,12 @@ impl Draft {
         }
     }
 
-    /// By how much a clock is wrong, ahead or behind.
+    /// Returns a random clock skew of up to `max_ms`, ahead or behind.
     pub fn off_by(&mut self, most_ms: i64) -> i64 {
         self.dice.below(2 * most_ms as u64) as i64 - most_ms
     }
 
-    /// The nodes in two parts, neither empty.
+    /// Splits the nodes into two random groups, neither of which is empty.
     pub fn parts(&mut self) -> (Vec<usize>, Vec<usize>) {
         let order = self.dice.shuffled(self.nodes);
         let first = self.dice.between(1, self.nodes.max(2) as u64 - 1) as usize;
@@ -135,7 +135,7 @@ impl Draft {
         (one.to_vec(), other.to_vec())
     }
 
-    /// Moments from `from_ms` to the storm's end, between so many milliseconds apart.
+    /// Returns random times from `from_ms` to the end of the fault phase, with gaps in the given range.
     pub fn moments(&mut self, from_ms: u64, min_gap_ms: u64, max_gap_ms: u64) -> Vec<u64> {
         let mut moments = Vec::new();
         let mut at = from_ms;
@@ -146,17 +146,17 @@ impl Draft {
         moments
     }
 
-    /// The plan.
+    /// Builds the plan.
     pub fn finish(mut self) -> Plan {
         let last = self.storm_ms.saturating_sub(1);
         for step in &mut self.steps {
-            // Who is to start again does, so that there is somebody to be judged.
+            // Keep late restarts, so that there are nodes left to check.
             if matches!(step.event, Event::Fault(Fault::Start { .. })) {
                 step.at_ms = step.at_ms.min(last);
             }
         }
         self.steps.retain(|step| step.at_ms < self.storm_ms);
-        // What was written first happens first among things of one moment.
+        // The sort is stable, so simultaneous steps keep the order in which they were added.
         self.steps.sort_by_key(|step| step.at_ms);
         Plan {
             scenario: self.scenario.to_owned(),

@@ -1,51 +1,50 @@
-//! What goes wrong, and how badly: each seed's own weather.
+//! Fault generation: each seed gets its own kinds, frequency and severity of faults.
 //!
-//! Swarm testing (Groce and others, ISSTA 2012): a history in which everything happens all the time is much like every
-//! other one, because faults mask each other (on a cluster that is always cut, no snapshot is ever loaded). So each
-//! seed draws which kinds of trouble it has at all, how often and how strong, and a swarm of seeds covers the
-//! combinations.
+//! This is swarm testing (Groce and others, ISSTA 2012). Runs in which every fault happens all the time resemble each
+//! other, because faults mask one another: a cluster that is always partitioned never loads a snapshot. Each seed
+//! therefore enables a random subset of the fault classes, and a swarm of seeds covers the combinations.
 
 use super::{Dice, Draft};
 use crate::plan::Fault;
 
-/// A kind of trouble.
+/// A class of generated faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Trouble {
-    /// Datagrams are lost and pieces of streams late, on all links; or a filter drops all datagrams of a host, or all
-    /// its streams.
+    /// Datagrams are lost and stream segments are delayed on all links, or a filter drops all of a host's datagrams or
+    /// all of its streams.
     Loss,
-    /// Datagrams come twice, on all links.
+    /// Datagrams are duplicated on all links.
     Repetition,
-    /// Everything takes between 1 and 500 ms, on some links; datagrams overtake each other.
+    /// Some links have a latency of 1 to 500 ms, which reorders datagrams.
     Reordering,
-    /// What is sent on a link is stuck for up to 5 s.
+    /// Traffic on one link stalls for up to 5 s.
     Clogs,
-    /// The nodes fall into parts: two at random, one and the others, halves.
+    /// The cluster is partitioned: at random, into one node and the rest, or into halves.
     Partitions,
-    /// Some are not heard, though they hear.
+    /// One-way partitions: some nodes can receive but not send.
     OneWay,
-    /// Processes and machines die, and start again.
+    /// Processes crash or machines lose power, and then restart.
     Restarts,
-    /// Some die and do not come back.
+    /// Nodes die permanently.
     Deaths,
-    /// Processes leave gracefully, and start again.
+    /// Processes leave gracefully and restart.
     Leaves,
-    /// Processes stand still for 1 to 60 s.
+    /// Processes are paused for 1 to 60 s.
     Pauses,
-    /// Clocks are wrong by seconds, and jump.
+    /// Clocks jump ahead or back by up to ten minutes.
     Clocks,
-    /// Links are so narrow that outboxes fill.
+    /// Bandwidth is so limited that outboxes fill.
     Narrows,
-    /// Snapshots break off.
+    /// Snapshot transfers are interrupted.
     BrokenSnapshots,
-    /// One starts while the others are in two parts.
+    /// A node starts during a partition.
     JoinsInParts,
-    /// All are restarted, one after the other.
+    /// All nodes are restarted, one at a time.
     RollingRestarts,
 }
 
 impl Trouble {
-    /// All of them.
+    /// All fault classes.
     pub const ALL: [Self; 15] = [
         Self::Loss,
         Self::Repetition,
@@ -65,17 +64,17 @@ impl Trouble {
     ];
 }
 
-/// Which troubles there are, and how often there is one.
+/// The mix and frequency of a plan's faults.
 #[derive(Debug, Clone)]
 pub struct Weather {
-    /// How long it takes on average until the next, in milliseconds.
+    /// The mean interval between faults, in milliseconds.
     pub gap_ms: u64,
-    /// Which, with weights.
+    /// The fault classes, with their weights.
     pub mix: Vec<(Trouble, u64)>,
 }
 
 impl Weather {
-    /// A seed's own weather. In a short storm more happens in a minute, so that something does.
+    /// Generates a random profile. A short fault phase gets more frequent faults, so that it still has some.
     pub fn drawn(dice: &mut Dice, storm_ms: u64) -> Self {
         let mut mix = Vec::new();
         for trouble in Trouble::ALL {
@@ -87,7 +86,7 @@ impl Weather {
         Self { gap_ms: dice.spread(3_000, longest_gap_ms), mix }
     }
 
-    /// Writes it into a plan, from when the nodes have met to its end.
+    /// Adds faults to a plan, from after the cluster has formed to the end of the fault phase.
     pub fn draw(&self, draft: &mut Draft) {
         let mut dying = Dying { left: (draft.nodes.saturating_sub(1)) / 2, dead: vec![false; draft.nodes] };
         for at in draft.moments(5_000, self.gap_ms / 2, self.gap_ms * 3 / 2) {
@@ -97,14 +96,14 @@ impl Weather {
     }
 }
 
-/// Who is dead for ever. Less than half of all are.
+/// The nodes that have died permanently, which are always fewer than half.
 struct Dying {
     left: usize,
     dead: Vec<bool>,
 }
 
 impl Dying {
-    /// A node that will be started again when it dies.
+    /// Picks a node that has not died permanently.
     fn mortal(&self, dice: &mut Dice) -> usize {
         let alive: Vec<usize> = (0..self.dead.len()).filter(|node| !self.dead[*node]).collect();
         dice.one(&alive)
@@ -180,7 +179,7 @@ fn break_out(draft: &mut Draft, dying: &mut Dying, at: u64, trouble: Trouble) {
         Trouble::Pauses => {
             let until = at + draft.dice.spread(1_000, 60_000);
             if draft.dice.percent(15) {
-                // As when the machine sleeps that all run on.
+                // Simulates the suspension of a machine that hosts all nodes.
                 (0..draft.nodes).for_each(|node| draft.pause(at, until, node));
             } else {
                 let node = draft.dice.index(draft.nodes);
@@ -210,7 +209,7 @@ fn break_out(draft: &mut Draft, dying: &mut Dying, at: u64, trouble: Trouble) {
             draft.partition(at + length / 6, at + length, &one, &other);
         }
         Trouble::RollingRestarts => {
-            // Half of a storm is enough to restart all.
+            // All nodes should restart within half of the fault phase.
             let longest_gap = (draft.storm_ms / 2 / draft.nodes as u64).clamp(1_000, 15_000);
             let gap = draft.dice.spread(500, longest_gap);
             for (place, node) in draft.dice.shuffled(draft.nodes).into_iter().enumerate() {
@@ -223,7 +222,7 @@ fn break_out(draft: &mut Draft, dying: &mut Dying, at: u64, trouble: Trouble) {
     }
 }
 
-/// Begins on every link, and ends.
+/// Starts a fault on every link, and ends it later.
 fn everywhere(draft: &mut Draft, at: u64, begin: impl Fn(usize, usize) -> Fault, end: impl Fn(usize, usize) -> Fault) {
     let until = at + draft.dice.between(2_000, 40_000);
     for from in 0..draft.nodes {
@@ -246,7 +245,7 @@ fn reorder(draft: &mut Draft, at: u64) {
     }
 }
 
-/// Who starts asks somebody for all there is: whoever that is, it breaks off.
+/// Restarts a node and interrupts its snapshot transfer, whichever peer it loads from.
 fn break_a_snapshot(draft: &mut Draft, dying: &Dying, at: u64) {
     let to = dying.mortal(&mut draft.dice);
     let start = at + draft.dice.between(500, 20_000);
@@ -256,13 +255,13 @@ fn break_a_snapshot(draft: &mut Draft, dying: &Dying, at: u64) {
     }
 }
 
-/// A direction between two nodes, if there are two.
+/// Picks a directed link, if there are at least two nodes.
 fn link(draft: &mut Draft) -> Option<(usize, usize)> {
     let order = draft.dice.shuffled(draft.nodes);
     Some((*order.first()?, *order.get(1)?))
 }
 
-/// Two parts: at random, one and the others, or halves.
+/// Splits the nodes into two groups: at random, into one node and the rest, or into halves.
 fn part(draft: &mut Draft) -> (Vec<usize>, Vec<usize>) {
     let mut order = draft.dice.shuffled(draft.nodes);
     match draft.dice.below(3) {

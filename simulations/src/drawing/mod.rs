@@ -1,9 +1,9 @@
-//! How plans are drawn from seeds: dice, a draft that steps are written into, what clients do, what goes wrong.
+//! Plan generation: a seeded generator, a plan builder, client workloads and faults.
 //!
-//! A scenario says *what* it is about, and draws the details from here. Everything follows from the plan's seed through
-//! [`Dice`]: the same seed draws the same plan whatever the version of any dependency. Invariant: a draft is always a
-//! valid plan when it is finished (its steps ordered, inside the storm, about nodes that there are), whatever was
-//! written into it.
+//! A scenario defines its theme and generates the details with this module. All randomness comes from the plan's seed
+//! through [`Dice`], so a seed produces the same plan with any version of any dependency. Invariant: whatever was added
+//! to a builder, the finished plan is valid (its steps are ordered, lie within the fault phase and refer to existing
+//! nodes).
 
 mod dice;
 mod draft;

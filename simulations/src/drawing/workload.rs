@@ -1,43 +1,43 @@
-//! What clients do: few keys, so that they meet.
+//! Workload generation. Clients use few keys, so that their commands conflict.
 //!
-//! Keys are named after what is done to them, because a checker can only judge what it knows the rules of: keys that
-//! never expire and never change their type have a serial witness; the keys of `any:` get everything, and only have to
-//! converge. Values, members and elements are unique (client and number), so that it can be told who wrote what is
-//! seen. A client stays with its node; those that block are apart, so that they hold nobody else up. Messages carry
-//! `client.number`, rising for each client.
+//! Each key is named after the commands that it receives, because a checker must know which rules apply. Keys that
+//! never expire or change type have a serial witness, while `any:` keys receive every command and only have to
+//! converge. Values, members and elements are unique (client and sequence number), so each can be traced to its writer.
+//! A client stays on one node. Blocking commands use separate clients, so they delay no other request. Messages contain
+//! `client.number`, where the number increases for each client.
 
 use super::{Dice, Draft};
 use crate::plan::{Ask, Via};
 
-/// A kind of thing that clients do.
+/// A category of client requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Activity {
-    /// Strings, counters, sets, hashes and lists with shared rows: what has a serial witness.
+    /// Commands on shared strings, counters, sets, hashes and lists, which have a serial witness.
     Rows,
-    /// Rows that belong to nodes and sessions, and sessions' ends.
+    /// Ephemeral entries owned by nodes and sessions, and ending sessions.
     Owned,
-    /// Everything on the same keys: types clash, keys expire.
+    /// Commands of all types on the same keys, which causes type conflicts and expiry.
     Clashes,
-    /// Deadlines and what becomes of them.
+    /// Setting, reading and removing TTLs.
     Expiries,
-    /// Pushes and pops, some of which wait.
+    /// Pushes and pops, including blocking pops.
     Queues,
-    /// `SET NX`, `GETSET`, counters that are counted at their homes.
+    /// Atomic commands: `SET NX`, `GETSET` and increments on the home node.
     Homes,
     /// Subscriptions and messages.
     Topics,
-    /// Subscribers that do not read for a while.
+    /// Subscribers that stop reading for a while.
     Dawdling,
-    /// Writes that wait for others to have them.
+    /// Writes that wait for acknowledgements from other nodes.
     Acknowledged,
-    /// Compare-and-sets, locks that are kept and opened, and reads of what homes count.
+    /// Compare-and-set, renewing and releasing locks, and reads of atomic counters.
     Exchanges,
-    /// Copies of keys and topics, and who is present.
+    /// Watches on keys and topics, and presence tracking.
     Watching,
 }
 
 impl Activity {
-    /// All of them.
+    /// All activities.
     pub const ALL: [Self; 11] = [
         Self::Rows,
         Self::Owned,
@@ -53,31 +53,31 @@ impl Activity {
     ];
 }
 
-/// How much of what clients do.
+/// The mix and rate of client requests.
 #[derive(Debug, Clone)]
 pub struct Workload {
-    /// Clients of each node.
+    /// The number of clients on each node.
     pub clients: usize,
-    /// How long it takes on average until somebody asks something again, all clients together, in milliseconds.
+    /// The mean interval between requests across all clients, in milliseconds.
     pub gap_ms: u64,
-    /// What they do, with weights.
+    /// The activities, with their weights.
     pub mix: Vec<(Activity, u64)>,
-    /// Keys of each kind.
+    /// The number of keys of each kind.
     pub keys: u64,
 }
 
 impl Workload {
-    /// Some of everything: so many clients on each node, that many milliseconds apart.
+    /// An equal mix of all activities, with a mean interval of `gap_ms`.
     pub fn of_everything(gap_ms: u64) -> Self {
         Self { clients: 3, gap_ms, mix: Activity::ALL.map(|activity| (activity, 1)).to_vec(), keys: 3 }
     }
 
-    /// Only this, each as often as its weight says.
+    /// A weighted mix of the given activities, with a mean interval of `gap_ms`.
     pub fn of(gap_ms: u64, mix: &[(Activity, u64)]) -> Self {
         Self { clients: 3, gap_ms, mix: mix.to_vec(), keys: 3 }
     }
 
-    /// A seed's own mix. In a short storm clients ask faster.
+    /// Generates a random workload. A short fault phase gets a higher request rate.
     pub fn drawn(dice: &mut Dice, storm_ms: u64) -> Self {
         let mut mix: Vec<(Activity, u64)> = Vec::new();
         for activity in Activity::ALL {
@@ -92,15 +92,15 @@ impl Workload {
         Self { clients: dice.between(1, 4) as usize, gap_ms, mix, keys: dice.between(1, 4) }
     }
 
-    /// Writes what clients do into a plan, from its beginning to its end.
+    /// Adds client requests to a plan, until the end of the fault phase.
     pub fn draw(&self, draft: &mut Draft) {
         let numbers = vec![0; draft.nodes * SLOTS];
-        // Patterns have dice of their own: what else a seed draws stays.
+        // Patterns use a separate generator, so they do not affect the rest of a seed's plan.
         let (dice, patterns) = (draft.dice.fork(1), draft.dice.fork(3));
         let mut clients = Clients { dice, patterns, workload: self, numbers, copies: 0 };
         let mut at = 1_000;
         while at < draft.storm_ms {
-            // A seed without weights has no clients.
+            // A workload without weights has no requests.
             let Some(activity) = clients.dice.weighted(&self.mix) else { return };
             clients.act(draft, at, activity);
             at += clients.dice.between(1, 2 * self.gap_ms);
@@ -108,13 +108,13 @@ impl Workload {
     }
 }
 
-/// Numbers for clients that each node has; the last ones are for those that block, and the one before them for who
-/// subscribes to patterns.
+/// The client numbers reserved for each node. The last ones are for blocking commands, and the one before those is for
+/// pattern subscriptions.
 const SLOTS: usize = 16;
 const PATTERN_SLOT: usize = 11;
 const FIRST_BLOCKING_SLOT: usize = 12;
 
-/// A client's number.
+/// The number of the client in a node's slot.
 fn client(node: usize, slot: usize) -> u32 {
     (node * SLOTS + slot) as u32
 }
@@ -123,13 +123,13 @@ struct Clients<'a> {
     dice: Dice,
     patterns: Dice,
     workload: &'a Workload,
-    /// How many unique values each client used.
+    /// How many unique values each client has used.
     numbers: Vec<u64>,
-    /// How many began to keep a copy.
+    /// How many watches have been started.
     copies: usize,
 }
 
-/// Copies that are kept at most, all clients together: each takes note of every change.
+/// The limit on watches across all clients, because each one records every change.
 const MOST_COPIES: usize = 30;
 
 impl Clients<'_> {
@@ -182,7 +182,7 @@ impl Clients<'_> {
         }
     }
 
-    /// What has a serial witness.
+    /// Generates a command that has a serial witness.
     fn rows(&mut self, client: u32) -> String {
         let (member, unique) = (self.member(), self.unique(client));
         let amount = self.dice.between(1, 40) as i64 - 20;
@@ -266,7 +266,7 @@ impl Clients<'_> {
         }
     }
 
-    /// A pop that waits, by a client of its own: for ever until it is given up, or with a timeout.
+    /// Adds a blocking pop from a separate client. It either has a timeout or waits until it is cancelled.
     fn blocked_pop(&mut self, draft: &mut Draft, at: u64, node: usize, queue: &str) {
         let waiting = client(node, FIRST_BLOCKING_SLOT + self.dice.index(SLOTS - FIRST_BLOCKING_SLOT));
         let second = self.key("queue");
@@ -293,7 +293,7 @@ impl Clients<'_> {
 
     fn exchange(&mut self, client: u32) -> Ask {
         let (key, unique) = (self.dice.below(self.workload.keys), self.unique(client));
-        // All who want a lock give it the same life, so that keeping it never makes that shorter.
+        // All contenders for a lock use the same TTL, so renewing it never shortens it.
         let life = 3 + 2 * key as i64;
         let (lease, holder) = (format!("lease:{key}"), format!("holder{client}"));
         let command = |via, words| Ask::Command { via, words };
@@ -336,7 +336,7 @@ impl Clients<'_> {
             0 | 1 => draft.ask(at, client, node, Ask::Subscribe { topic }),
             2 => draft.ask(at, client, node, Ask::Unsubscribe { topic }),
             3 => {
-                // As fast as can be: this is what outboxes and queues are for.
+                // Publish a burst, to exercise outboxes and queues.
                 for burst in 0..self.dice.between(5, 40) {
                     let unique = self.unique(client);
                     draft.command(at + burst, client, node, Via::Shared, format!("PUBLISH {topic} {unique}"));
@@ -349,7 +349,7 @@ impl Clients<'_> {
         }
     }
 
-    /// Who subscribes to patterns does so less often than others to topics, because each has the messages of several.
+    /// Pattern subscriptions are rarer than topic subscriptions, because each receives the messages of several topics.
     fn pattern(&mut self, draft: &mut Draft, at: u64, node: usize) {
         let pattern = self.patterns.one(&["topic:*", "*:0", "topic:?", "topic:[12]"]).to_owned();
         let ask = match self.patterns.below(20) {

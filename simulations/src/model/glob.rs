@@ -1,7 +1,7 @@
-//! Which topics a pattern is for: `*` stands for any bytes, `?` for one, `[abc]` for one of these. What else Redis's
-//! patterns can say is in no plan.
+//! Glob matching for topic patterns: `*` matches any bytes, `?` one byte, and `[abc]` one of the listed bytes. Plans
+//! use no other Redis pattern syntax.
 
-/// Whether a topic is one of a pattern's.
+/// Whether a topic matches a pattern.
 pub(crate) fn matches(pattern: &[u8], topic: &[u8]) -> bool {
     match (pattern, topic) {
         ([], []) => true,
@@ -21,7 +21,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stars_question_marks_and_classes_stand_for_what_redis_lets_them() {
+    fn stars_question_marks_and_classes_match_as_in_redis() {
         for (pattern, topic, expected) in [
             ("topic:*", "topic:1", true),
             ("topic:*", "topic:", true),

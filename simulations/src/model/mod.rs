@@ -1,6 +1,6 @@
-//! What commands mean: on a single Redis (`redis`), and merged from what was observed of what (`rows`). Written to be
-//! read: these are the judges of what a cluster shows, and share nothing with the code that they judge but the parser
-//! of commands.
+//! Reference models of commands: on a single Redis server (`redis`), and merged by causal order (`crdt`). The checkers
+//! compare a cluster with these models, so they are written for clarity and share only the command parser with the code
+//! under test.
 
 pub(crate) mod glob;
 pub(crate) mod redis;

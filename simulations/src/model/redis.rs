@@ -1,7 +1,7 @@
-//! One key of a single Redis: what it holds after commands, one after the other.
+//! A model of one key on a single Redis server, which applies commands serially.
 //!
-//! Only what the serial witness needs: no deadlines, no owners. A command on the wrong type or on what is no number
-//! changes nothing.
+//! It covers only what the serial witness needs, so it has no TTLs or owners. A command on the wrong type, or an
+//! increment of a value that is not an integer, changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use headcount::Command;
 use headcount_presence::integer::integer;
 
-/// What the key holds.
+/// The key's value.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum Value {
     #[default]
@@ -21,7 +21,7 @@ pub(crate) enum Value {
 }
 
 impl Value {
-    /// Carries a command on this key out.
+    /// Executes a command on this key.
     pub(crate) fn apply(&mut self, command: &Command) {
         match command {
             Command::Set { value, nx: false, .. } => *self = Self::String(value.clone()),
@@ -40,7 +40,7 @@ impl Value {
             Command::Lpush { values, .. } => {
                 self.with_list(|list| values.iter().for_each(|value| list.insert(0, value.clone())));
             }
-            // The rest reads, or is judged elsewhere.
+            // Other commands are reads, or are checked elsewhere.
             _ => {}
         }
     }
@@ -87,7 +87,7 @@ impl Value {
     }
 }
 
-/// A number in Redis's format after an increment; `None` when it is no number or too large.
+/// Increments an integer in Redis's format. Returns `None` if the value is not an integer or the sum overflows.
 pub(crate) fn sum(former: Option<&Bytes>, by: i64) -> Option<Bytes> {
     let former = former.map_or(Ok(0), |value| integer(value)).ok()?;
     Some(former.checked_add(by)?.to_string().into())

@@ -1,10 +1,11 @@
-//! Which writes an operation takes away: what it names, as far as its author had observed it.
+//! Removal semantics: an operation removes the writes that it targets, as far as its author had observed them.
 //!
-//! Of each other author an operation says up to which number it takes what it names: the last write that was there.
-//! What its own author wrote before, it takes without saying so. So it may take something that its author had seen
-//! taken away already, and does wherever that earlier removal has not come: what its own author wrote, and what was
-//! written before something that was there. Anything else that its author had seen taken away it leaves to the earlier
-//! removal. What is there of what a node knows is [`super::rows`]' to say.
+//! For each other author, an operation carries the sequence number of the last targeted write that was present, and
+//! removes the targeted writes up to that number. It implicitly removes its own author's earlier writes. It can
+//! therefore remove a write that its author had already seen removed, which matters on nodes that lack the earlier
+//! removal. This applies to its own author's writes, and to writes that precede one that was present. Other writes that
+//! were already removed are left to the earlier removal. [`super::rows`] determines which of the writes that a node
+//! knows are present.
 
 use std::collections::BTreeMap;
 
@@ -14,19 +15,19 @@ use headcount_cluster::Origin;
 
 use super::rows::{Known, Operation, Write};
 
-/// A write that an operation names, as the operation's author saw it.
+/// A write that an operation targets, as seen by the operation's author.
 struct Named {
     at: usize,
     author: Origin,
     number: u64,
-    /// Whether he knew of it.
+    /// Whether the author had observed it.
     seen: Known,
-    /// Whether it was there for him.
+    /// Whether it was present on the author's node.
     there: Known,
 }
 
-/// Which writes an operation takes away, and whether it had observed them; of what earlier operations took away they
-/// say so already.
+/// Returns the writes that an operation removes, and whether it had observed each. `writes` must already record the
+/// removals of earlier operations.
 pub(super) fn taken_away(
     operations: &[Operation],
     writes: &[Write],
@@ -57,7 +58,7 @@ pub(super) fn taken_away(
         .collect()
 }
 
-/// The writes that an operation names; of some it names only what it finds.
+/// Returns the writes that an operation targets. Some commands target only the names that are present.
 fn named(
     operations: &[Operation],
     writes: &[Write],
@@ -83,7 +84,7 @@ fn named(
     }
 }
 
-/// What is under a name, when anything of it is there.
+/// Limits the writes under one name to the case in which at least one of them is present.
 fn if_found(mut under: Vec<Named>) -> Vec<Named> {
     let is_found = under.iter().map(|one| one.there).max().unwrap_or(Known::No);
     for one in &mut under {
@@ -92,24 +93,24 @@ fn if_found(mut under: Vec<Named>) -> Vec<Named> {
     under
 }
 
-/// Whether an operation's author had seen that a write was taken away.
+/// Whether an operation's author had observed the removal of a write.
 pub(super) fn seen_taken(operations: &[Operation], write: &Write, by: &Operation) -> Known {
     let takers = write.taken_by.iter().map(|(taker, seen)| by.had_seen(&operations[*taker]).min(*seen));
     takers.max().unwrap_or(Known::No)
 }
 
-/// Whether an operation's author took a write away before: who knows the operation knows that too.
+/// Whether the operation's author had removed the write earlier. Any node that has the operation also has that removal.
 fn has_taken(operations: &[Operation], write: &Write, by: &Operation) -> bool {
     let is_his = |taker: &Operation| taker.author == by.author && by.had_seen(taker) == Known::Yes;
     write.taken_by.iter().any(|(taker, seen)| *seen == Known::Yes && is_his(&operations[*taker]))
 }
 
-/// What a command takes away, as far as it has observed it.
+/// What a command removes, as far as it has observed it.
 enum Taken {
     Nothing,
-    /// What is under these names.
+    /// The writes under these names.
     Names(Vec<Bytes>),
-    /// What is under those of these names that are there.
+    /// The writes under those of these names that are present.
     Found(Vec<Bytes>),
     All,
 }
@@ -124,7 +125,7 @@ fn taken(command: &Command) -> Taken {
     }
 }
 
-/// Whether a command takes away what it has observed under a name.
+/// Whether a command removes the writes that it has observed under a name.
 pub(super) fn takes(command: &Command, name: &Bytes) -> bool {
     match taken(command) {
         Taken::Nothing => false,

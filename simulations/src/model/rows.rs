@@ -1,13 +1,12 @@
-//! One key as the manual has it: what is there once some operations are known, given which of them had observed
-//! which.
+//! The CRDT model of one key, as the manual specifies it: its contents, given a set of operations and their causal
+//! order.
 //!
-//! A write is there unless an operation that had observed it took it away. For members of sets and elements of lists
-//! that decides all; of a string or a field several values may be left, of which one shows, by clocks that the model
-//! does not know: so it says which may. The increments that nobody observed and took away count on top of whichever it
-//! is, when that is a number.
+//! A write is present unless an operation that observed it removed it. That fully determines set members and list
+//! elements. A string or field can have several surviving values. The winner depends on clocks that the model does not
+//! know, so it returns all candidates. Surviving increments are added to the winner if it is an integer.
 //!
-//! Where the history does not say whether an operation is known, or whether another had observed it, what is shown may
-//! be either way: so the model says what must be there and what may be.
+//! If the history does not show whether a node has an operation, or whether one operation observed another, both
+//! outcomes are allowed. The model therefore distinguishes what must be present from what may be.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +18,7 @@ use super::removal::{seen_taken, taken_away, takes};
 use crate::history::{Shown, Vector};
 use headcount_cluster::Origin;
 
-/// What a key is used as.
+/// The data type that a key is used as.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     String,
@@ -29,7 +28,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// What a command takes its key for, when it is one of those that the model knows.
+    /// The type that a command expects, or `None` if the model does not cover the command.
     pub(crate) fn of(command: &Command) -> Option<Self> {
         match command {
             Command::Set { .. } | Command::Get { .. } | Command::Incrby { .. } => Some(Self::String),
@@ -53,24 +52,23 @@ impl Kind {
     }
 }
 
-/// Something that was written.
+/// A write command, with its causal context.
 #[derive(Debug, Clone)]
 pub(crate) struct Operation {
     pub(crate) author: Origin,
-    /// The numbers of what was written for it.
+    /// The first and last sequence numbers of its writes.
     pub(crate) numbers: (u64, u64),
-    /// What its author knew before.
+    /// Its author's version vector before the command.
     pub(crate) saw: Vector,
-    /// Whether it may have observed more than that, as while a snapshot is loaded: of what was written until it was
-    /// carried out.
+    /// Whether it may also have observed other writes made before it completed, as happens while a snapshot is loading.
     pub(crate) may_have_seen_more: bool,
-    /// When it was asked for, and until when it was carried out.
+    /// When it was requested, and the latest time at which it was executed.
     pub(crate) asked_at: u64,
     pub(crate) done_by: u64,
     pub(crate) command: Command,
 }
 
-/// Whether somebody knows an operation, or has observed a write.
+/// A three-valued answer to whether a node has an operation, or has observed a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Known {
     No,
@@ -79,7 +77,7 @@ pub(crate) enum Known {
 }
 
 impl Known {
-    /// Whether it is not so.
+    /// Logical negation.
     pub(super) fn opposite(self) -> Self {
         match self {
             Self::No => Self::Yes,
@@ -90,12 +88,12 @@ impl Known {
 }
 
 impl Operation {
-    /// Whether who knows `vector` knows it.
+    /// Whether `vector` covers this operation.
     pub(crate) fn is_in(&self, vector: &Vector) -> bool {
         vector.get(&self.author).is_some_and(|known| *known >= self.numbers.1)
     }
 
-    /// Whether it had observed another.
+    /// Whether this operation had observed `other`.
     pub(super) fn had_seen(&self, other: &Self) -> Known {
         match (other.is_in(&self.saw), self.may_have_seen_more && other.asked_at <= self.done_by) {
             (true, _) => Known::Yes,
@@ -105,14 +103,14 @@ impl Operation {
     }
 }
 
-/// Some of what an operation wrote.
+/// One entry written by an operation.
 #[derive(Debug)]
 pub(super) struct Write {
     pub(super) operation: usize,
-    /// The member, field, or element; nothing for a string.
+    /// The member, field or element. Empty for a string.
     name: Bytes,
     content: Content,
-    /// The operations that observed it and took it away, and those that did so if they observed it.
+    /// The operations that remove it, each with whether it had observed this write.
     pub(super) taken_by: Vec<(usize, Known)>,
 }
 
@@ -123,7 +121,7 @@ enum Content {
     Increment(i64),
 }
 
-/// A key and all that was written to it.
+/// A key and all writes to it.
 #[derive(Debug)]
 pub(crate) struct Key {
     pub(crate) kind: Kind,
@@ -131,26 +129,26 @@ pub(crate) struct Key {
     writes: Vec<Write>,
 }
 
-/// How many there are of something at least and at most.
+/// Lower and upper bounds on a count.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Count {
     pub(crate) least: usize,
     pub(crate) most: usize,
 }
 
-/// What may be shown of a string or a field.
+/// The values that a string or field may have.
 #[derive(Debug)]
 pub(crate) struct Candidates {
-    /// Any of these; `None` when there are too many ways to count.
+    /// The allowed values, or `None` if there are too many combinations to enumerate.
     values: Option<BTreeSet<Bytes>>,
     /// Whether it may also be missing.
     pub(crate) may_be_missing: bool,
 }
 
-/// Increments of which it is not known whether they count, up to which all sums are tried.
+/// The maximum number of uncertain increments for which all sums are enumerated.
 const MOST_UNSURE: usize = 8;
 
-/// What is left of a string or a field: values and increments that are there for sure, and that may be there.
+/// The surviving values and increments of a string or field, both certain and uncertain.
 #[derive(Default)]
 struct Left {
     has_sure_value: bool,
@@ -184,7 +182,7 @@ impl Left {
         if self.unsure_increments.len() > MOST_UNSURE {
             return Candidates { values: None, may_be_missing };
         }
-        // Each sum, and whether anything was counted for it.
+        // Each possible sum, and whether it includes any increment.
         let mut sums = vec![(self.sure_increments.unwrap_or_default(), self.sure_increments.is_some())];
         for by in self.unsure_increments {
             let with: Vec<(i64, bool)> = sums.iter().map(|(before, _)| (before + by, true)).collect();
@@ -202,7 +200,7 @@ impl Left {
 }
 
 impl Key {
-    /// A key to which this was written, in the order in which it was carried out.
+    /// Builds the model from a key's operations, in execution order.
     pub(crate) fn new(kind: Kind, operations: Vec<Operation>) -> Self {
         let mut writes: Vec<Write> = Vec::new();
         for (index, operation) in operations.iter().enumerate() {
@@ -228,8 +226,8 @@ impl Key {
         key
     }
 
-    /// Who counts on after having seen all that he had counted taken away begins anew, and says so with that increment:
-    /// whoever knows it does not show what he had counted before, whether the removal itself has come or not.
+    /// Applies counter resets. If an author has observed the removal of all its increments, its next increment restarts
+    /// its count. A node that has that increment hides the earlier ones, even if it lacks the removal itself.
     fn begin_anew(&mut self) {
         let mut counted: BTreeMap<(Origin, Bytes), Vec<usize>> = BTreeMap::new();
         for at in 0..self.writes.len() {
@@ -251,7 +249,7 @@ impl Key {
         }
     }
 
-    /// What is there, or may be, once these operations are known.
+    /// The writes that are or may be present on a node that has the `known` operations.
     fn left<'a>(&'a self, known: &'a [Known]) -> impl Iterator<Item = (&'a Write, Known)> {
         self.writes.iter().filter_map(move |write| {
             let taken = write.taken_by.iter().map(|(by, seen)| known[*by].min(*seen)).max().unwrap_or(Known::No);
@@ -263,7 +261,7 @@ impl Key {
         })
     }
 
-    /// The members of a set, or the elements of a list, as often as they are there.
+    /// The members of a set or the elements of a list, with bounds on how often each occurs.
     pub(crate) fn names(&self, known: &[Known]) -> BTreeMap<Bytes, Count> {
         let mut names: BTreeMap<Bytes, Count> = BTreeMap::new();
         for (write, is_there) in self.left(known) {
@@ -277,7 +275,7 @@ impl Key {
         names
     }
 
-    /// What may be shown of each field; of a string, under the empty name.
+    /// The allowed values of each field. A string's values are under the empty name.
     pub(crate) fn fields(&self, known: &[Known]) -> BTreeMap<Bytes, Candidates> {
         let mut left: BTreeMap<Bytes, Left> = BTreeMap::new();
         for (write, is_there) in self.left(known) {
@@ -286,7 +284,7 @@ impl Key {
         left.into_iter().map(|(name, left)| (name, left.candidates())).collect()
     }
 
-    /// Says what is wrong with what readers see once these operations are known.
+    /// Describes how `shown` differs from what the model allows on a node that has the `known` operations, if it does.
     pub(crate) fn fault(&self, known: &[Known], shown: &Shown) -> Option<String> {
         match (self.kind, shown) {
             (Kind::Set | Kind::List, Shown::Missing) => self.names_fault(known, &[]),
@@ -348,8 +346,8 @@ impl Key {
         Some(format!("{name:?} is {value:?}, and nothing is to be there: {}", self.story(name, known)))
     }
 
-    /// What was pushed at the right of what its author saw stays there, and the elements of a push stay together. Says
-    /// nothing about a list in which something is twice.
+    /// Checks list order: a push lands at the correct end of the elements that its author saw, and its elements stay
+    /// adjacent. Lists that contain duplicates are not checked.
     fn order_fault(&self, elements: &[Bytes]) -> Option<String> {
         let place: BTreeMap<&Bytes, usize> = elements.iter().enumerate().map(|(at, element)| (element, at)).collect();
         if place.len() != elements.len() {
@@ -364,7 +362,7 @@ impl Key {
             }
             for former in pushes.iter().filter(|former| former.push.is_in(&push.saw)) {
                 let is_wrong = (places[0] > former.places[0]) != *at_right;
-                // What it had seen taken away it did not stand beside.
+                // A push is not ordered relative to elements that it had seen removed.
                 if is_wrong && seen_taken(&self.operations, former.write, push) == Known::No {
                     return Some(format!(
                         "{push:?} had seen {:?}, and is at the wrong side of it in {elements:?}",
@@ -376,7 +374,7 @@ impl Key {
         None
     }
 
-    /// Where a push's elements stand; `None` when it is no push, or none of its elements is there.
+    /// Returns the positions of a push's elements, or `None` if the operation is not a push or none of them is present.
     fn placed(&self, index: usize, place: &BTreeMap<&Bytes, usize>) -> Option<Placed<'_>> {
         let push = &self.operations[index];
         let (values, at_right) = match &push.command {
@@ -389,13 +387,13 @@ impl Key {
         (!places.is_empty()).then_some(Placed { push, write, at_right, places })
     }
 
-    /// What happened to a name, for whoever has to find out.
+    /// Describes the operations on a name, for a violation's message.
     fn story(&self, name: &Bytes, known: &[Known]) -> String {
         let concerns = |operation: &Operation| {
             takes(&operation.command, name) || contents(&operation.command).iter().any(|(other, _)| other == name)
         };
         let all: Vec<usize> = (0..self.operations.len()).filter(|index| concerns(&self.operations[*index])).collect();
-        // The last ones tell most.
+        // The most recent operations are the most informative.
         let skipped = all.len().saturating_sub(8);
         let line = |index: &usize| {
             let operation = &self.operations[*index];
@@ -416,8 +414,8 @@ impl Key {
         format!("{skipped} more; {}", lines.join("; "))
     }
 
-    /// The operations that concern each row, as indices, and what of them does; of a string or a list there is one row,
-    /// without a name.
+    /// For each entry, the indices of the operations that affect it and the relevant part of each command. A string or
+    /// a list counts as one entry with an empty name.
     pub(crate) fn rows(&self) -> BTreeMap<Bytes, Vec<(usize, Command)>> {
         let mut rows: BTreeMap<Bytes, Vec<(usize, Command)>> = BTreeMap::new();
         if self.kind == Kind::List {
@@ -429,7 +427,7 @@ impl Key {
             match parts(&operation.command) {
                 Some(parts) => {
                     for (name, part) in parts {
-                        // A removal of what nobody ever wrote concerns no row.
+                        // Removing a name that was never written affects no entry.
                         rows.entry(name).and_modify(|row| row.push((index, part)));
                     }
                 }
@@ -440,7 +438,7 @@ impl Key {
     }
 }
 
-/// A command taken apart by the names that it concerns; `None` when it concerns all.
+/// Splits a command by the names that it affects. Returns `None` if it affects the whole key.
 fn parts(command: &Command) -> Option<BTreeMap<Bytes, Command>> {
     let of_names = |names: &[Bytes], part: &dyn Fn(Bytes) -> Command| {
         Some(names.iter().map(|name| (name.clone(), part(name.clone()))).collect())
@@ -464,10 +462,10 @@ fn parts(command: &Command) -> Option<BTreeMap<Bytes, Command>> {
     }
 }
 
-/// Where the elements of a push stand, in the order in which they are to stand.
+/// The positions of a push's elements, in their expected order.
 struct Placed<'a> {
     push: &'a Operation,
-    /// The first of them: of such a list, only all that a push brought is taken away.
+    /// The push's first write. In the modelled lists, a push's elements are only removed together.
     write: &'a Write,
     at_right: bool,
     places: Vec<usize>,
@@ -480,7 +478,7 @@ fn contents(command: &Command) -> Vec<(Bytes, Content)> {
         Command::Incrby { by, .. } => vec![(Bytes::new(), Content::Increment(*by))],
         Command::Sadd { members, .. } => members.iter().map(|member| (member.clone(), Content::There)).collect(),
         Command::Hset { pairs, .. } => {
-            // Of a field that is named twice the last counts.
+            // If a field is given twice, the last value wins.
             let last: BTreeMap<&Bytes, &Bytes> = pairs.iter().map(|(field, value)| (field, value)).collect();
             last.into_iter().map(|(field, value)| (field.clone(), Content::Value(value.clone()))).collect()
         }
@@ -508,7 +506,7 @@ mod tests {
         }
     }
 
-    /// A counts, B deletes, and A counts on: what is shown where the deletion has not come.
+    /// A increments, B deletes and A increments again. Returns the contents on a node that lacks the deletion.
     fn shown_without_the_deletion(saw_it: bool) -> BTreeMap<Bytes, Candidates> {
         let (a, b) = (Origin(1), Origin(2));
         let key = Bytes::from("k");
@@ -522,9 +520,9 @@ mod tests {
         Key::new(Kind::String, operations).fields(&[Known::Yes, Known::No, Known::Yes])
     }
 
-    /// A pushes, B deletes, and C deletes what is left. A node that heard C and not B answers rightly.
+    /// A pushes, B deletes, and C deletes what is left. The node under test has C's deletion but not B's.
     #[test]
-    fn a_removal_takes_nothing_that_its_author_had_seen_removed() {
+    fn a_removal_skips_writes_that_its_author_had_seen_removed() {
         let (a, b, c) = (Origin(1), Origin(2), Origin(3));
         let key = Bytes::from("k");
         let delete = Command::Del { keys: vec![key.clone()] };
@@ -540,10 +538,10 @@ mod tests {
         }
     }
 
-    /// A and B count, C deletes what A counted, and A or D what is left. A node that heard of the second deletion, and
-    /// not of C's, answers rightly.
+    /// A and B increment, C deletes A's increment, and A or D deletes the rest. The node under test has the second
+    /// deletion but not C's.
     #[test]
-    fn a_removal_takes_what_its_own_author_wrote_though_he_had_seen_it_removed() {
+    fn a_removal_covers_its_authors_own_writes_even_if_already_removed() {
         let (a, b, c, d) = (Origin(1), Origin(2), Origin(3), Origin(4));
         let key = Bytes::from("k");
         let count = || Command::Incrby { key: key.clone(), by: 1 };
@@ -561,10 +559,10 @@ mod tests {
         }
     }
 
-    /// A adds two members, B removes one of them, and C deletes the set: it says of A how far it had seen him, for all
-    /// members.
+    /// A adds two members, B removes one of them, and C deletes the set. C's deletion carries one sequence number for
+    /// A, which applies to all members.
     #[test]
-    fn a_removal_takes_what_was_written_before_something_that_was_there() {
+    fn a_removal_covers_writes_that_precede_a_present_one() {
         let (a, b, c) = (Origin(1), Origin(2), Origin(3));
         let key = Bytes::from("k");
         let add = |member| Command::Sadd { key: key.clone(), members: vec![member] };
@@ -580,10 +578,10 @@ mod tests {
         }
     }
 
-    /// A adds a member, B removes it, A adds another one or that one again, and removes both: what it does not find it
-    /// does not name.
+    /// A adds a member and B removes it. A then adds the same or another member, and removes both. The removal does not
+    /// target a member that is absent.
     #[test]
-    fn a_removal_of_members_names_only_those_that_are_there() {
+    fn a_removal_of_members_targets_only_those_that_are_present() {
         let (a, b) = (Origin(1), Origin(2));
         let key = Bytes::from("k");
         let add = |member: &'static str| Command::Sadd { key: key.clone(), members: vec![member.into()] };
@@ -603,9 +601,10 @@ mod tests {
         }
     }
 
-    /// A pushes, B deletes the list, and A pushes at the left: where the deletion has not come, both stand at one end.
+    /// A pushes, B deletes the list, and A pushes on the left. On a node that lacks the deletion, the order of the two
+    /// is constrained only if A had not seen the deletion.
     #[test]
-    fn what_was_pushed_stands_beside_what_was_there_only() {
+    fn a_push_is_ordered_only_relative_to_present_elements() {
         let (a, b) = (Origin(1), Origin(2));
         let key = Bytes::from("k");
         let push = |value: &'static str| Command::Lpush { key: key.clone(), values: vec![value.into()] };
@@ -621,9 +620,9 @@ mod tests {
         }
     }
 
-    /// The answer of an increment depends on which deletions its node has heard.
+    /// The reply to an increment depends on which deletions its node has received.
     #[test]
-    fn who_counts_on_after_a_deletion_takes_back_what_he_had_counted_before() {
+    fn an_increment_after_a_deletion_resets_its_authors_count() {
         for (saw_it, sum) in [(true, "1"), (false, "4")] {
             let fields = shown_without_the_deletion(saw_it);
             assert_eq!(fields[&Bytes::new()].values, Some([Bytes::from(sum)].into()), "{saw_it}");

@@ -1,4 +1,4 @@
-//! What an ask's words say: the command, and the keys that it names.
+//! Parses the command in a request, and lists the keys that it uses.
 
 use std::collections::BTreeSet;
 
@@ -7,18 +7,18 @@ use headcount::Command;
 
 use crate::plan::Ask;
 
-/// The command that is asked for, when it is one.
+/// Returns the request's command, if it is a valid one.
 pub(crate) fn command(ask: &Ask) -> Option<Command> {
     let Ask::Command { words, .. } = ask else { return None };
     Command::parse(&split(words)).ok()
 }
 
-/// The words of a line.
+/// Splits a command line into arguments.
 pub(crate) fn split(words: &str) -> Vec<Bytes> {
     words.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect()
 }
 
-/// The keys that a command names, each once.
+/// The keys that a command uses, without duplicates.
 pub(crate) fn keys(command: &Command) -> Vec<Bytes> {
     match command {
         Command::Exists { keys }
@@ -53,12 +53,12 @@ pub(crate) fn keys(command: &Command) -> Vec<Bytes> {
         | Command::Lrange { key, .. }
         | Command::Setnx { key, .. }
         | Command::Getset { key, .. } => vec![key.clone()],
-        // Messages are not under keys, and the enum may grow outside this crate.
+        // Pub/sub commands have no keys, and the enum is defined in another crate and may grow.
         _ => Vec::new(),
     }
 }
 
-/// Whether a command takes an element out of a list, at its home.
+/// Whether a command pops a list element, which runs on the key's home node.
 pub(crate) fn is_pop(command: &Command) -> bool {
     matches!(command, Command::Rpop { .. } | Command::Lpop { .. } | Command::Brpop { .. } | Command::Blpop { .. })
 }

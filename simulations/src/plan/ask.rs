@@ -1,77 +1,77 @@
-//! What a client asks of its node.
+//! Client requests in a plan.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A question, a write, a subscription.
+/// A client's request to its node: a read, a write or a subscription.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Ask {
-    /// A command as a console would take it, its words separated by blanks.
+    /// A command as typed in the console, with arguments separated by spaces.
     Command {
-        /// Through which kind of handle.
+        /// The kind of handle to execute it through.
         via: Via,
-        /// The words, the name first.
+        /// The command's name, followed by its arguments.
         words: String,
     },
-    /// A compare-and-set. It answers what it replaced, nil for a missing key, and 0 when it found something else.
+    /// A compare-and-set. The reply is the replaced value, nil if the key was missing, or 0 if the comparison failed.
     CompareAndSet {
         /// The key.
         key: String,
-        /// What is expected there; what the client reads on its node when nothing is given.
+        /// The expected value. If `None`, the client uses the value that it reads on its node.
         expected: Option<String>,
-        /// What is written instead; nothing removes the key.
+        /// The new value. `None` deletes the key.
         new: Option<String>,
-        /// For how long.
+        /// The TTL of the new value, in seconds.
         seconds: Option<i64>,
     },
-    /// Keep a copy of what is under a key, for as long as the process lives.
+    /// Watches a key and keeps a copy of it, until the process ends.
     Watch {
         /// The key.
         key: String,
     },
-    /// Keep a copy of who is present under a topic, for as long as the process lives.
+    /// Watches a topic's presences and keeps a copy of them, until the process ends.
     Follow {
         /// The topic.
         topic: String,
     },
-    /// Be present under a topic, and nowhere else any more.
+    /// Tracks the client's presence in a topic, replacing its previous presence.
     Track {
         /// The topic.
         topic: String,
-        /// What is known of who is present.
+        /// The presence's metadata.
         meta: String,
     },
-    /// Be present nowhere any more.
+    /// Ends the client's presence.
     Untrack,
-    /// Hear a topic from here on.
+    /// Subscribes to a topic.
     Subscribe {
         /// The topic.
         topic: String,
     },
-    /// Do not hear a topic any longer.
+    /// Unsubscribes from a topic.
     Unsubscribe {
         /// The topic.
         topic: String,
     },
-    /// Hear all topics that match a pattern from here on.
+    /// Subscribes to all topics that match a pattern.
     SubscribePattern {
         /// The pattern.
         pattern: String,
     },
-    /// Do not hear what matches a pattern any longer.
+    /// Unsubscribes from a pattern.
     UnsubscribePattern {
         /// The pattern.
         pattern: String,
     },
-    /// Read nothing of what one's subscriptions, and what one follows, bring until [`Listen`](Self::Listen).
+    /// Stops reading from the client's subscriptions and watches until [`Listen`](Self::Listen).
     Dawdle,
-    /// Read it again.
+    /// Resumes reading.
     Listen,
-    /// End the session that this client's owned rows belong to. Its next owned write begins a new one.
+    /// Ends the session that owns the client's ephemeral entries. Its next session write starts a new session.
     EndSession,
-    /// Give up what one waits for: calls to homes, blocked pops.
+    /// Cancels the pending request, such as an atomic command or a blocking pop.
     GiveUp,
 }
 
@@ -79,14 +79,14 @@ pub enum Ask {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Via {
-    /// Rows outlive their writer.
+    /// Entries are shared, and outlive their writer.
     #[default]
     Shared,
-    /// Rows belong to the node.
+    /// Entries are owned by the node.
     Node,
-    /// Rows belong to the client's session.
+    /// Entries are owned by the client's session.
     Session,
-    /// Counters are counted at their key's home.
+    /// Increments are atomic, and run on the key's home node.
     Homed,
     /// The call returns when one other node has the write.
     Peer,

@@ -1,53 +1,53 @@
-//! What goes wrong, and what ends going wrong.
+//! Faults, and the steps that end them.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A change of the world for the worse, or back. Nodes are numbers; a fault of a node that is in no state for it (a
-/// crash of one that does not run) does nothing and is not counted. Directions are one-way: `from` speaks and `to` does
-/// not hear.
+/// A fault, or the end of one. Nodes are identified by number. A fault that does not apply to a node's state, such as a
+/// crash of a stopped node, has no effect and is not counted. Network faults are one-way, and affect traffic from
+/// `from` to `to`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[allow(missing_docs)] // A field is the node or the direction that the variant speaks of.
+#[allow(missing_docs)] // Each variant's comment covers its fields.
 pub enum Fault {
-    /// A process starts where none runs, under the machine's name and a new incarnation. All start by themselves at 0.
+    /// Starts a process on a stopped node, with the same name and a new incarnation. All nodes start automatically at
+    /// time 0.
     Start { node: usize },
-    /// A process dies and its machine closes its connections.
+    /// The process dies, and its machine closes its connections.
     Crash { node: usize },
-    /// A machine dies: there is only silence.
+    /// The machine loses power, so its connections are not closed.
     PowerOff { node: usize },
-    /// A process leaves gracefully.
+    /// The process leaves gracefully.
     Leave { node: usize },
-    /// A process stops (SIGSTOP): its machine keeps its connections, nothing is read or written, timers fire late.
+    /// Pauses the process (SIGSTOP). Its connections stay open, nothing is read or written, and timers fire late.
     Pause { node: usize },
-    /// It goes on.
+    /// Resumes a paused process.
     Resume { node: usize },
-    /// Nothing passes in this direction. Streams wait for it, as TCP's do, until they time out; datagrams are lost.
+    /// Cuts all traffic in this direction. Datagrams are lost, and streams stall until they time out, as in TCP.
     Cut { from: usize, to: usize },
-    /// It passes again.
+    /// Ends a cut.
     Mend { from: usize, to: usize },
-    /// Of a hundred datagrams in this direction so many are lost, and as many pieces of streams arrive late, as after a
-    /// retransmission. 100: a filter drops datagrams, and streams pass as ever.
+    /// Loses this percentage of datagrams, and delays the same percentage of stream segments as a retransmission would.
+    /// At 100, a filter drops all datagrams and streams are unaffected.
     Lose { from: usize, to: usize, percent: u8 },
-    /// Of a hundred datagrams in this direction so many arrive twice.
+    /// Duplicates this percentage of datagrams.
     Repeat { from: usize, to: usize, percent: u8 },
-    /// All that passes in this direction takes between so many milliseconds; datagrams overtake each other then.
+    /// Sets the latency range in milliseconds. Varying latency reorders datagrams.
     Delay { from: usize, to: usize, min_ms: u32, max_ms: u32 },
-    /// What is sent in this direction from now on arrives so much later, all at once.
+    /// Holds traffic for `ms` milliseconds from now on, and then delivers it all at once.
     Clog { from: usize, to: usize, ms: u32 },
-    /// In this direction so many bytes pass in a second: outboxes fill. 0: a filter drops streams, and datagrams pass
-    /// as ever.
+    /// Limits the bandwidth, so that outboxes fill. At 0, a filter drops all streams and datagrams are unaffected.
     Narrow { from: usize, to: usize, bytes_per_second: u32 },
-    /// As wide as ever.
+    /// Removes the bandwidth limit.
     Widen { from: usize, to: usize },
-    /// A machine's wall clock is set so many milliseconds ahead of the true time, or behind it.
+    /// Sets the machine's wall clock `ahead_ms` ahead of the true time, or behind it if negative.
     SetClock { node: usize, ahead_ms: i64 },
-    /// The connection between the two breaks just when a piece of a snapshot passes, once.
+    /// Breaks the connection once, when it next carries a snapshot chunk.
     BreakSnapshot { from: usize, to: usize },
 }
 
-/// A fault without its details: what a report counts.
+/// The kind of a fault, without its parameters. Reports count faults by kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs)] // `Fault` documents them.
@@ -71,7 +71,7 @@ pub enum FaultKind {
 }
 
 impl FaultKind {
-    /// All of them.
+    /// All kinds.
     pub const ALL: [Self; 16] = [
         Self::Start,
         Self::Crash,
@@ -91,7 +91,7 @@ impl FaultKind {
         Self::BreakSnapshot,
     ];
 
-    /// Whether messages meet it, for as long as it lasts: each that does counts as one time. Of others each fault does.
+    /// Whether the fault is counted once for each message that it affects. Other kinds are counted once for each fault.
     pub fn is_met_by_messages(self) -> bool {
         match self {
             Self::Cut | Self::Lose | Self::Repeat | Self::Delay | Self::Clog | Self::Narrow => true,
@@ -108,7 +108,7 @@ impl FaultKind {
         }
     }
 
-    /// What it is called in lists.
+    /// The name used in reports.
     pub fn name(self) -> &'static str {
         match self {
             Self::Start => "start",
@@ -154,7 +154,7 @@ impl Fault {
         }
     }
 
-    /// Between whom it lies: who speaks and who hears. A fault of a node is between that one and itself.
+    /// The sender and the receiver that the fault affects. A fault of a single node returns that node twice.
     pub fn ends(&self) -> (usize, usize) {
         match *self {
             Self::Start { node }

@@ -1,10 +1,9 @@
-//! What happens in a world, as data: which nodes there are, what goes wrong and what clients ask, each at its time.
+//! Plans: the nodes, faults and client requests of a run, as timed data.
 //!
-//! A plan is complete: played twice it gives the same history, so it can be written to a file, handed on, replayed and
-//! made smaller. Nothing is drawn while it plays. Plans come from a scenario and a seed; what a seed draws is decided
-//! there and not here. Invariants: steps are in the order of their times, all of them before `storm_ms`; and a plan
-//! that ends with faults is healed by whoever plays it, so that every history ends with a calm in which all must come
-//! to rest. [`Plan::check`] says whether a plan from elsewhere keeps them.
+//! A plan fully determines its history, so it can be saved, shared, replayed and shrunk. A scenario generates it from a
+//! seed, and no steps are generated while it runs. Invariants: steps are sorted by time, and all precede `storm_ms`,
+//! the end of the fault phase. The runner then heals any remaining faults, so every history ends with a quiescent phase
+//! in which the cluster must settle. [`Plan::check`] validates a plan from an external source.
 
 mod ask;
 mod fault;
@@ -17,56 +16,56 @@ pub use ask::{Ask, Via};
 pub use fault::{Fault, FaultKind};
 pub use settings::{HomeRequires, Settings};
 
-/// A world's nodes and all that happens to them.
+/// The nodes of a run, and everything that happens to them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Plan {
-    /// The scenario that it was made by.
+    /// The scenario that generated it.
     pub scenario: String,
-    /// What decides everything that is left to chance while it plays: delays, losses, jitter.
+    /// The seed for all randomness during the run: delays, losses and jitter.
     pub seed: u64,
-    /// How many nodes there are, 1 or more. They are numbered from 0; the first three are everybody's seeds.
+    /// The number of nodes, at least 1. They are numbered from 0, and the first three are the seed nodes.
     pub nodes: usize,
-    /// What all nodes are configured with.
+    /// The settings of all nodes.
     pub settings: Settings,
-    /// When clients and faults end, in milliseconds of virtual time since the beginning.
+    /// When the fault phase ends, and with it all requests and faults, in milliseconds of virtual time since the start.
     pub storm_ms: u64,
-    /// How long nodes then have to come to rest.
+    /// The length of the quiescent phase that follows, in milliseconds.
     pub calm_ms: u64,
-    /// What happens, in order.
+    /// The steps, sorted by time.
     pub steps: Vec<Step>,
 }
 
 impl Plan {
-    /// When, in the calm, what clients still wait for is given up, and every node is asked a fixed set.
+    /// When, in the quiescent phase, pending requests are cancelled and every node receives the final requests.
     pub(crate) fn calm_asks_at(&self) -> u64 {
         self.storm_ms + self.calm_ms / 2
     }
 }
 
-/// Something that happens.
+/// A timed event in a plan.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Step {
-    /// When, in milliseconds since the beginning.
+    /// The time, in milliseconds since the start.
     pub at_ms: u64,
-    /// What.
+    /// The event.
     #[serde(flatten)]
     pub event: Event,
 }
 
-/// What can happen.
+/// A fault or a client request.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Event {
-    /// Something goes wrong, or ends going wrong.
+    /// A fault, or the end of one.
     Fault(Fault),
-    /// A client asks something of a node.
+    /// A client's request to a node.
     Ask {
-        /// The client. A client asks one thing after the other, on one node at a time.
+        /// The client. A client makes one request at a time, and uses one node at a time.
         client: u32,
         /// The node.
         node: usize,
-        /// What.
+        /// The request.
         ask: Ask,
     },
 }

@@ -1,39 +1,39 @@
-//! What a plan's nodes are configured with: the settings that a history depends on, and that are worth drawing.
+//! Node settings in a plan: those that affect a history and are worth varying.
 
 use std::time::Duration;
 
 use headcount::Config;
 use serde::{Deserialize, Serialize};
 
-/// The configuration of a plan's nodes. What is not here has its production default.
+/// The configuration of a plan's nodes. All other settings have their production defaults.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Settings {
-    /// How long a silent node may come back.
+    /// The grace period, during which an unreachable node can still return.
     pub grace_ms: u64,
-    /// How often nodes gossip.
+    /// The gossip interval.
     pub gossip_ms: u64,
-    /// Who must agree before a key's home serves.
+    /// Which nodes must agree before a home node executes atomic commands.
     pub home_requires: HomeRequires,
-    /// What logs are kept at most; little makes snapshots frequent.
+    /// The size limit of the operation logs. A low limit makes snapshots frequent.
     pub oplog_bytes: usize,
-    /// What waits for a subscriber at most, and for a watcher.
+    /// The queue capacity of each subscriber and each watcher.
     pub subscriber_queue: usize,
-    /// What waits for a peer's link at most, messages only.
+    /// The size limit of the messages queued for one peer.
     pub peer_queue_bytes: usize,
-    /// What keys and rows may take.
+    /// The memory limit for keys and entries.
     pub max_memory_bytes: usize,
-    /// Subscriptions on one node at most.
+    /// The maximum number of subscriptions on one node.
     pub max_subscriptions: usize,
-    /// Calls to keys' homes that one node has open at most.
+    /// The maximum number of pending atomic commands on one node.
     pub max_homed_calls: usize,
-    /// Blocked pops of one node at most.
+    /// The maximum number of blocked pops on one node.
     pub max_blocked_pops: usize,
-    /// The time a message usually takes between two machines, in milliseconds.
+    /// The normal range of latency between two machines, in milliseconds.
     pub latency_ms: (u32, u32),
 }
 
-/// As [`headcount::HomeRequires`], for a file.
+/// A serializable copy of [`headcount::HomeRequires`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[allow(missing_docs)]
@@ -62,7 +62,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// A node's configuration.
+    /// Returns a node configuration with these settings.
     pub fn config(&self) -> Config {
         let mut config = Config::default();
         config.grace = Duration::from_millis(self.grace_ms);

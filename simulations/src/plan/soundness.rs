@@ -1,8 +1,7 @@
-//! Whether a plan can be played: what is read from a file may have been written by hand.
+//! Plan validation, for plan files, which may have been written by hand.
 //!
-//! A plan that is played although it makes no sense gives a history of something else than it says, or breaks promises
-//! that nobody gave. So whoever takes a plan from elsewhere asks here first. What scenarios draw and what shrinking
-//! leaves is sound.
+//! Running an invalid plan would produce a history that does not match it, or report false violations. Plans from
+//! external sources must therefore be validated first. Generated and shrunk plans are always valid.
 
 use std::fmt;
 
@@ -11,17 +10,17 @@ use headcount::Command;
 use super::{Ask, Event, Fault, Plan, Settings, Step};
 use crate::model::words;
 
-/// Storm and calm together, in milliseconds: more than the longest storm that the program draws, and its calm.
+/// The maximum length of both phases together, in milliseconds. It exceeds the longest plan that the CLI generates.
 const LONGEST_MS: u64 = 11_000 * 60_000;
 
 impl Plan {
-    /// Nodes of a plan at most.
+    /// The maximum number of nodes in a plan.
     pub const MOST_NODES: usize = 2000;
 
-    /// Whether it can be played as it is.
+    /// Checks that the plan can be run.
     ///
     /// # Errors
-    /// The first thing that makes no sense, and the step that has it.
+    /// A description of the first problem, including the step in which it occurs.
     pub fn check(&self) -> Result<(), String> {
         check_number_of_nodes(self.nodes)?;
         self.settings.check()?;
@@ -91,7 +90,7 @@ impl Settings {
     }
 }
 
-/// The least and the most of something, the least first.
+/// Checks that a range's minimum does not exceed its maximum.
 fn check_order<T: PartialOrd + fmt::Display>(name: &str, (least, most): (T, T)) -> Result<(), String> {
     if least <= most {
         return Ok(());
@@ -154,14 +153,13 @@ mod tests {
         scenarios::by_name("storm").unwrap().plan(1, 5, Duration::from_mins(1))
     }
 
-    /// The reason against a plan of one step at 1000 ms.
+    /// The validation error of a plan with one step at 1000 ms.
     fn reason_against(event: Event) -> String {
         Plan { steps: vec![Step { at_ms: 1_000, event }], ..plan() }.check().unwrap_err()
     }
 
-    /// None of these can be played.
     #[test]
-    fn a_step_that_makes_no_sense_is_named_with_the_reason() {
+    fn an_invalid_step_is_reported_with_the_reason() {
         let command = |node, words: &str| Event::Ask {
             client: 1,
             node,
@@ -186,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_are_in_order_and_before_the_storms_end() {
+    fn steps_must_be_ordered_and_within_the_fault_phase() {
         let step = |at_ms| Step { at_ms, event: Event::Fault(Fault::Crash { node: 0 }) };
         let reversed = Plan { steps: vec![step(2_000), step(1_000)], ..plan() };
         assert_eq!(reversed.check().unwrap_err(), "step 2 of 2, at 1000 ms: the step before it is later, at 2000 ms");
@@ -198,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_and_settings_that_cannot_be_are_refused() {
+    fn invalid_sizes_and_settings_are_rejected() {
         let settings = |change: fn(&mut Settings)| {
             let mut plan = plan();
             change(&mut plan.settings);
@@ -218,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn what_shrinking_leaves_is_sound_down_to_one_node_without_steps() {
+    fn shrunk_plans_are_valid_down_to_one_node_without_steps() {
         for seed in 0..5 {
             let plan = scenarios::by_name("storm").unwrap().plan(seed, 5, Duration::from_mins(1));
             let mut tried = 0;

@@ -1,8 +1,8 @@
-//! A client: somebody at a node who asks one thing after the other, and hears what it subscribed to.
+//! Simulated clients, which send one request at a time to a node and read their subscriptions.
 //!
-//! What a client does runs in the process's turns, so it stands still with it and ends with it. What the node knew
-//! before and what it wrote itself is noted around the first poll of a command: a local command is carried out there
-//! and then, and nothing else runs meanwhile.
+//! A client's work runs inside the node's process, so it pauses and ends with that process. The node's version vector
+//! and its own writes are recorded around a command's first poll, because a local command executes entirely within that
+//! poll and nothing else runs meanwhile.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -29,26 +29,26 @@ use crate::model::words;
 use crate::plan::{Ask, Via};
 use crate::stage::{Look, Stage};
 
-/// How long a write waits for others to have it.
+/// How long a write waits for acknowledgements.
 const ACKNOWLEDGED_WITHIN: Duration = Duration::from_secs(5);
 
 pub(super) type Clock = Rc<dyn Fn() -> u64>;
 
-/// What was asked and heard so far.
+/// The requests and events recorded so far.
 #[derive(Default)]
 pub(super) struct Notebook {
     pub(super) asked: Vec<Asked>,
     pub(super) heard: Vec<Heard>,
     pub(super) copied: Vec<Copied>,
     pub(super) readied: Vec<Readied>,
-    /// How many subscriptions to a topic or a pattern a client has begun.
+    /// How many subscriptions each client has made to each topic or pattern.
     subscriptions: BTreeMap<(u32, String, bool), u32>,
-    /// The states of the processes that run.
+    /// The states of the running processes.
     pub(super) running: Vec<Arc<Shared>>,
 }
 
 impl Notebook {
-    /// Writes an answer down, and who has by then what had to be with others.
+    /// Records a reply. For an acknowledged write, also records how many nodes have the write.
     fn answer(&mut self, index: usize, at: u64, answer: Result<Reply, Error>) {
         let running = &self.running;
         let asked = &mut self.asked[index];
@@ -62,7 +62,7 @@ impl Notebook {
     }
 }
 
-/// Somebody at a node.
+/// A client of one node.
 pub(super) struct Client {
     number: u32,
     node: usize,
@@ -73,13 +73,13 @@ pub(super) struct Client {
     ears: Rc<Ears>,
     /// The topics that it has subscribed to.
     topics: Vec<String>,
-    /// The patterns that it has subscribed to, each with what ends the reading of it.
+    /// The patterns that it has subscribed to, each with a handle that stops its reader.
     patterns: Vec<(String, AbortHandle)>,
     clock: Clock,
     notes: Rc<RefCell<Notebook>>,
 }
 
-/// What a client waits for.
+/// A client's pending request.
 struct Pending {
     index: usize,
     is_done: Rc<Cell<bool>>,
@@ -91,7 +91,7 @@ impl Client {
         Self {
             number,
             node,
-            // Of its own family: it must not end others' subscriptions.
+            // A separate handle family, so that unsubscribing does not end other clients' subscriptions.
             base: ClusterPresence::new(look.presence.shared()),
             session: Rc::default(),
             tracked: Rc::default(),
@@ -104,12 +104,12 @@ impl Client {
         }
     }
 
-    /// Whether it is with this process.
+    /// Whether the client is attached to this process.
     pub(super) fn sits_at(&self, node: usize, look: &Look) -> bool {
         self.node == node && Arc::ptr_eq(self.base.shared(), look.presence.shared())
     }
 
-    /// Asks something of its node, unless it waits for something else.
+    /// Sends a request to the node. Most requests are skipped if another is still pending.
     pub(super) fn ask(&mut self, ask: &Ask, look: &Look, stage: &mut dyn Stage) {
         match ask {
             Ask::Dawdle | Ask::Listen | Ask::GiveUp => {
@@ -148,7 +148,7 @@ impl Client {
         }
     }
 
-    /// Goes away from a process that goes on: its session and subscriptions end.
+    /// Disconnects from a running process, ending the client's session and subscriptions.
     pub(super) fn leave(&mut self, stage: &mut dyn Stage) {
         self.give_up();
         let Some(look) = stage.look(self.node).filter(|look| self.sits_at(self.node, look)) else { return };
@@ -162,13 +162,13 @@ impl Client {
         }
     }
 
-    /// Reads what its subscriptions bring, from now on.
+    /// Resumes reading from subscriptions and watches.
     pub(super) fn listen(&self) {
         self.ears.is_closed.set(false);
         self.ears.waiting.take().into_iter().for_each(Waker::wake);
     }
 
-    /// Gives up what it waits for.
+    /// Cancels the pending request, if any.
     pub(super) fn give_up(&mut self) {
         let Some(pending) = self.pending.take().filter(|pending| !pending.is_done.get()) else { return };
         pending.abort.abort();
@@ -180,7 +180,7 @@ impl Client {
         self.pending.as_ref().is_some_and(|pending| !pending.is_done.get())
     }
 
-    /// Writes down that it asks, and returns where.
+    /// Records a request and returns its index.
     fn note(&self, ask: &Ask, look: &Look) -> usize {
         let mut asked = Asked::of_nobody(self.number, self.node, ask, (self.clock)());
         asked.process = Some(look.me.origin());
@@ -222,7 +222,7 @@ impl Client {
                 let (ended, others): (Vec<_>, Vec<_>) =
                     std::mem::take(&mut self.patterns).into_iter().partition(|(of, _)| of == pattern);
                 self.patterns = others;
-                // Who does not read a pattern any more is not subscribed to it.
+                // Dropping the reader ends the pattern subscription.
                 for (_, end) in &ended {
                     end.abort();
                 }
@@ -276,7 +276,7 @@ impl Client {
         }
     }
 
-    /// Who will keep a copy of a key, from when it is watched.
+    /// Returns a closure that creates a key's watcher once the watch has started.
     fn watcher(&self, key: String) -> impl FnOnce() -> Watcher + 'static {
         let (client, node, shared) = (self.number, self.node, Arc::clone(self.base.shared()));
         let (ears, clock, notes) = (Rc::clone(&self.ears), Rc::clone(&self.clock), Rc::clone(&self.notes));
@@ -287,7 +287,7 @@ impl Client {
         }
     }
 
-    /// Who will read the next subscription to a topic or a pattern.
+    /// Creates the reader for the next subscription to a topic or pattern.
     fn reader(&self, topic: &str, is_pattern: bool) -> Reader {
         let mut notes = self.notes.borrow_mut();
         let begun = notes.subscriptions.entry((self.number, topic.to_owned(), is_pattern)).or_default();
@@ -307,7 +307,7 @@ impl Client {
         }
     }
 
-    /// Lets what was asked run in the process.
+    /// Spawns a request in the node's process.
     fn start(&mut self, index: usize, work: Work, stage: &mut dyn Stage) {
         let is_done = Rc::new(Cell::new(false));
         let (abort, registration) = AbortHandle::new_pair();
@@ -327,16 +327,16 @@ impl Client {
                 reads.await;
             }
         };
-        // A process that ends just now never answers, and its client finds out at its next question.
+        // A process that is just ending never replies. The client notices at its next request.
         stage.run(self.node, Box::pin(job));
     }
 }
 
-/// What a client does in its process: its answer, and how it reads from then on.
+/// A request's future. It yields the reply and, optionally, a future that reads the resulting subscription or watch.
 type Work = LocalBoxFuture<'static, Outcome>;
 type Outcome = Result<(Reply, Option<LocalBoxFuture<'static, ()>>), Error>;
 
-/// On how many nodes a write has to be before it is answered.
+/// How many nodes must have a write before the reply.
 fn holders(ask: &Ask, look: &Look) -> usize {
     let Ask::Command { via, .. } = ask else { return 1 };
     let up = look.members.iter().filter(|(_, state)| *state == MemberState::Up).count();
@@ -348,7 +348,7 @@ fn holders(ask: &Ask, look: &Look) -> usize {
     }
 }
 
-/// Carries work out, and notes what the node knew before its first poll and what it wrote in it.
+/// Runs `work`, recording the node's state before the first poll and the operations written during it.
 async fn observed<T>(
     shared: Arc<Shared>,
     clock: Clock,
@@ -356,8 +356,8 @@ async fn observed<T>(
     index: usize,
     mut work: LocalBoxFuture<'static, T>,
 ) -> T {
-    // What the node has to do as a home, now that time has passed, it would do with the first write: that is not this
-    // command's.
+    // The first write would also perform any home-node work that has become due. Flush that now, so that it is not
+    // attributed to this command.
     shared.write(|_, _| ());
     let (origin, saw, loading) = shared.read(|state, _| (state.origin(), known(state), state.is_loading()));
     let ready = shared.read(|state, _| state.ready().is_some());
@@ -380,7 +380,7 @@ async fn observed<T>(
     }
 }
 
-/// Runs a command through the kind of handle that is asked for.
+/// Executes a command through the requested kind of handle.
 async fn run(base: ClusterPresence, session: Rc<RefCell<Option<ClusterPresence>>>, via: Via, words: String) -> Outcome {
     let command = Command::parse(&words::split(&words))?;
     let handle = match via {
@@ -395,7 +395,7 @@ async fn run(base: ClusterPresence, session: Rc<RefCell<Option<ClusterPresence>>
     Ok((command.execute(&handle).await?, None))
 }
 
-/// Replaces what is expected under a key, or what the node shows; answers what that was.
+/// Runs a compare-and-set against `expected`, or against the node's current value. Replies with the replaced value.
 async fn exchange(
     presence: ClusterPresence,
     key: String,
@@ -412,7 +412,7 @@ async fn exchange(
     Ok(if is_done { expected.map_or(Reply::Nil, Reply::Bulk) } else { Reply::Integer(0) })
 }
 
-/// Whether a client reads what it is told.
+/// Pauses and resumes a client's reading of its subscriptions and watches.
 #[derive(Default)]
 pub(super) struct Ears {
     is_closed: Cell<bool>,
@@ -420,7 +420,7 @@ pub(super) struct Ears {
 }
 
 impl Ears {
-    /// Whether it reads; if not, it is told when it does.
+    /// Whether the client is reading. If not, the task is woken when it resumes.
     fn is_reading(&self, context: &Context<'_>) -> bool {
         if self.is_closed.get() {
             self.waiting.borrow_mut().push(context.waker().clone());
@@ -428,31 +428,31 @@ impl Ears {
         !self.is_closed.get()
     }
 
-    /// Waits until it reads.
+    /// Waits until the client is reading.
     pub(super) async fn opened(&self) {
         poll_fn(|context| if self.is_reading(context) { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 }
 
-/// Who reads a subscription.
+/// The reader of one subscription.
 struct Reader {
     client: u32,
     node: usize,
     topic: String,
     is_pattern: bool,
     subscription: u32,
-    /// The process under its incarnation when it subscribed.
+    /// The origin of the process when the client subscribed.
     process: Origin,
     shared: Arc<Shared>,
     ears: Rc<Ears>,
-    /// How often it had read all that there was.
+    /// How often the reader has drained its queue.
     turn: Cell<u64>,
     clock: Clock,
     notes: Rc<RefCell<Notebook>>,
 }
 
 impl Reader {
-    /// Writes down what is heard, until the subscription ends.
+    /// Records received events until the subscription ends.
     async fn read(self, mut subscription: Subscription) {
         while let Some(event) = poll_fn(|context| self.poll(&mut subscription, context)).await {
             let heard = Heard {

@@ -1,16 +1,15 @@
-//! Who plays a plan: gives each step to the stage at its time, and writes down what comes of it.
+//! The plan runner: executes each step on a stage at its time, and records the history.
 //!
-//! A `Player` decides nothing that a plan does not say, but for what a plan leaves to it: when to look, and how it
-//! ends. It looks at all nodes every virtual second, around each fault, and each gossip interval once the storm is
-//! over. Then all faults are healed and every process that does not run is started again, except on machines whose
-//! power went: those are dead for ever. Clients hear again what they did not read, and half way through the calm they
-//! give up what they still wait for; what they own stays. Then every node is asked once more, what a whole cluster has
-//! to do (`calm.rs`).
+//! Beyond the plan, the runner decides only when to sample nodes and how the run ends. It samples all nodes every
+//! virtual second, around each fault, and every gossip interval after the fault phase. At the end of that phase it
+//! heals all faults and restarts every stopped process, except on powered-off machines, which stay dead. Clients resume
+//! reading. Halfway through the quiescent phase they cancel their pending requests, but keep their ephemeral entries.
+//! Every node then receives the final requests (`final_requests.rs`).
 //!
-//! A client asks one thing after the other: while something is unanswered, whatever else its plan has it ask is left
-//! out, and not recorded. Not so what needs no answer: to stop or begin reading, to give up, to end a session (which
-//! gives up first, because a call in flight would keep the session alive). A client that turns to another node, or
-//! whose process died, begins anew: its subscriptions and its session end.
+//! A client makes one request at a time. While one is pending, its other planned requests are skipped and not recorded.
+//! The exceptions are pausing or resuming reading, cancelling, and ending a session (which cancels first, because a
+//! call in flight would keep the session alive). If a client moves to another node or its process dies, its
+//! subscriptions and its session end.
 
 mod calm;
 mod client;
@@ -31,10 +30,10 @@ use crate::history::{Asked, BEFORE_THE_END_MS, End, History, Process, Readied, S
 use crate::plan::{Ask, Event, Fault, FaultKind, Plan};
 use crate::stage::{Look, Stage};
 
-/// How often nodes are looked at during the storm.
+/// The sampling interval during the fault phase.
 const LOOK_EVERY_MS: u64 = 1_000;
 
-/// Plays a plan from its beginning to the end of its calm.
+/// Runs a plan to the end of its quiescent phase, and returns the history.
 pub fn play(plan: &Plan, stage: &mut dyn Stage) -> History {
     let mut player = Player::new(plan, stage);
     for step in &plan.steps {
@@ -62,7 +61,7 @@ struct Player<'a> {
     look_every: u64,
 }
 
-/// A process that runs, and how it is going to end when the plan said so.
+/// A running process, and whether the plan has asked it to leave.
 struct Running {
     process: usize,
     leaving: bool,
@@ -84,7 +83,7 @@ impl<'a> Player<'a> {
         }
     }
 
-    /// Lets time pass, and looks whenever it is time to.
+    /// Advances time, taking each sample that is due.
     fn pass_until(&mut self, at_ms: u64) {
         while self.next_look <= at_ms {
             self.stage.advance_to(self.next_look);
@@ -96,7 +95,7 @@ impl<'a> Player<'a> {
     }
 
     fn fault(&mut self, fault: &Fault) {
-        // What is about to die is looked at once more: nobody can know more of it than it wrote until now.
+        // Sample before a node dies, to record its last write. No peer can have more of its operations than that.
         if let Fault::Crash { .. } | Fault::PowerOff { .. } = fault {
             self.look();
         }
@@ -122,11 +121,11 @@ impl<'a> Player<'a> {
                 former.leave(self.stage);
             }
         }
-        let client = self.clients.get_mut(&number).expect("it sits there now");
+        let client = self.clients.get_mut(&number).expect("the client was just attached");
         client.ask(ask, &look, self.stage);
     }
 
-    /// Ends the storm, and gives nodes time to come to rest.
+    /// Ends the fault phase and runs the quiescent phase.
     fn calm(&mut self) {
         self.stage.heal();
         for node in 0..self.plan.nodes {
@@ -153,7 +152,7 @@ impl<'a> Player<'a> {
         self.look_at_all();
     }
 
-    /// Asks every node that runs what a whole cluster has to do.
+    /// Sends the final requests to every running node.
     fn ask_in_the_calm(&mut self, begin: u64) {
         let of_node =
             |node| calm::questions(node).into_iter().map(move |(after, client, ask)| (after, node, client, ask));
@@ -167,7 +166,7 @@ impl<'a> Player<'a> {
         }
     }
 
-    /// Whether the last that the plan did to the node was to take its machine's power.
+    /// Whether the plan powered the node off and did not start it again.
     fn is_without_power(&self, node: usize) -> bool {
         let (off, on) = (Fault::PowerOff { node }, Fault::Start { node });
         let deaths = self.plan.faults().map(|(_, fault)| *fault).filter(|fault| *fault == off || *fault == on);
@@ -179,7 +178,7 @@ impl<'a> Player<'a> {
     }
 
     fn look_at_all(&mut self) {
-        // Nothing is taken for known.
+        // Reuse nothing from the previous sample.
         self.look_with(|look, keys, _| sight::see_all(look, keys));
     }
 
@@ -194,7 +193,7 @@ impl<'a> Player<'a> {
         self.samples.push(Sample { at, nodes, carried, broken_snapshots });
     }
 
-    /// Notes which processes have come and which have ended.
+    /// Records the processes that have started or ended.
     fn note_processes(&mut self) {
         let now = self.stage.now_ms();
         let mut has_changed = false;
@@ -229,7 +228,7 @@ impl<'a> Player<'a> {
         self.note_when_ready(node);
     }
 
-    /// Writes down what a process knows at the moment from which on it serves.
+    /// Records a process's version vector at the moment when it becomes ready.
     fn note_when_ready(&mut self, node: usize) {
         let Some(look) = self.stage.look(node) else { return };
         let (shared, clock, notes) = (Arc::clone(look.presence.shared()), self.stage.clock(), Rc::clone(&self.notes));

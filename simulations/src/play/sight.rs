@@ -1,6 +1,6 @@
-//! What is seen of a node when it is looked at: its own words about itself, and what readers see under the plan's keys.
+//! Node sampling: the state that a node reports, and the visible contents of the plan's keys.
 //!
-//! Looking takes no virtual time and changes nothing.
+//! Sampling takes no virtual time and changes nothing.
 
 use std::collections::BTreeSet;
 
@@ -15,11 +15,11 @@ use crate::model::words;
 use crate::plan::{Ask, Event, Plan, Via};
 use crate::stage::Look;
 
-/// The keys that a plan's clients speak of.
+/// The keys that a plan's clients use.
 pub(super) struct Keys {
-    /// Those under which somebody owns rows.
+    /// The keys that receive ephemeral entries.
     pub(super) owned: BTreeSet<String>,
-    /// All.
+    /// All keys.
     pub(super) all: BTreeSet<String>,
 }
 
@@ -59,29 +59,29 @@ impl Keys {
     }
 }
 
-/// Where the rows of those stand who are present under a topic.
+/// The key that stores a topic's presences.
 pub(super) fn presence_key(topic: &str) -> String {
     format!("{PRESENCE_PREFIX}{topic}")
 }
 
-/// A node's version vector, in the history's words.
+/// A node's version vector.
 fn vector(state: &State) -> Vector {
     state.vector().dots
 }
 
-/// What it remembers of origins that are forgotten.
+/// The last sequence numbers of the origins that a node has forgotten.
 fn forgotten(state: &State) -> Vector {
     state.forgotten().dots
 }
 
-/// All that a node has seen: its vector, and what was forgotten of it.
+/// A node's version vector, including forgotten origins.
 pub(super) fn known(state: &State) -> Vector {
     let mut known = vector(state);
     known.extend(forgotten(state));
     known
 }
 
-/// A node as it is now. What is as it was `before` is shared with that.
+/// Samples a node. Unchanged parts are shared with `before`.
 pub(super) fn see(look: &Look, keys: &BTreeSet<String>, before: Option<&Seen>) -> Seen {
     let mut linked: Vec<_> = look.linked.iter().map(headcount::Member::origin).collect();
     linked.sort_unstable();
@@ -110,27 +110,26 @@ pub(super) fn see(look: &Look, keys: &BTreeSet<String>, before: Option<&Seen>) -
     })
 }
 
-/// A node's counts, without the key that no client has written.
+/// A node's statistics, excluding the internal key that no client wrote.
 fn stats(state: &State) -> Stats {
     let mut counts = state.stats();
     counts.keys -= state.exists(&[KEEPERS_KEY], WallMs(0)).unwrap_or(0);
     counts
 }
 
-/// A node in the end: also whose rows it holds.
+/// Samples a node at the end of a run, with all keys and the authors of its entries.
 pub(super) fn see_all(look: &Look, keys: &Keys) -> Seen {
     let authors = look.presence.shared().read(|state, _| state.authors());
     Seen { authors, ..see(look, &keys.all, None) }
 }
 
-/// A number that is equal where the same rows are held. It takes a walk through all of them, unless nothing has
-/// changed.
+/// A hash of the node's entries. Computing it visits every entry, so the previous hash is reused if nothing changed.
 fn digest(state: &State, before: Option<&Seen>) -> u64 {
     let same = before.filter(|before| before.origin == state.origin() && before.changes == state.changes());
     same.map_or_else(|| state.digest(), |before| before.digest)
 }
 
-/// What readers see under some keys.
+/// Reads the visible contents of some keys.
 fn show_all(presence: &ClusterPresence, keys: &BTreeSet<String>, before: Option<&ByKey>) -> ByKey {
     let same = before.filter(|before| {
         before.len() == keys.len()
@@ -139,12 +138,12 @@ fn show_all(presence: &ClusterPresence, keys: &BTreeSet<String>, before: Option<
     same.cloned().unwrap_or_else(|| keys.iter().map(|key| (key.clone(), show(presence, key))).collect())
 }
 
-/// What readers see under a key.
+/// Reads the visible contents of a key.
 fn show(presence: &ClusterPresence, key: &str) -> Shown {
     match now(presence.get(key)) {
         Ok(Some(value)) => Shown::Value(value),
         Err(Error::WrongType { found, .. }) => show_typed(presence, key, found),
-        // A node that has closed shows nothing.
+        // A closed node has no visible keys.
         Ok(None) | Err(_) => Shown::Missing,
     }
 }
@@ -165,5 +164,5 @@ fn sorted<T: Ord>(found: Result<Vec<T>, Error>) -> Vec<T> {
 }
 
 fn now<T>(answer: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-    answer.now_or_never().expect("reading takes no time")
+    answer.now_or_never().expect("local reads complete immediately")
 }

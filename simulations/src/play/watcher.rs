@@ -1,9 +1,8 @@
-//! A client that keeps a copy from what it is told: of a key's changes, or of the sessions that are present under a
-//! topic.
+//! Watchers: clients that keep a copy of a key, or of a topic's presences, from change notifications.
 //!
-//! The copy begins with what the node says is there, and follows the changes that the node reports; in the end it has
-//! to be what the node shows. The first report that does not fit the copy (another former value, a session that leaves
-//! and never came) is written down.
+//! The copy starts from the node's current contents and applies each reported change. At the end it must match the
+//! node. The first notification that is inconsistent with the copy is recorded, such as a wrong previous value or a
+//! leave without a join.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -15,23 +14,23 @@ use headcount::{Change, ChangeKind, Diff, PresenceDiffs, PresenceRef, Type, Watc
 use super::client::{Clock, Ears, Notebook};
 use crate::history::{Copied, Shown};
 
-/// Who writes down what is told.
+/// Applies notifications to one copy and records the result.
 pub(super) struct Watcher {
-    /// Its place among the copies.
+    /// Its index among the recorded copies.
     index: usize,
     ears: Rc<Ears>,
     clock: Clock,
     notes: Rc<RefCell<Notebook>>,
 }
 
-/// A slot: a hash's field or a set's member has a name, an element is one of those that are equal.
+/// The type and name of an entry. Hash fields and set members have a name, and a string has none.
 type Slot = (Type, Option<Bytes>);
 
-/// What is there under a key, by what was told.
+/// A key's contents according to the notifications.
 #[derive(Default)]
 struct Slots {
     values: BTreeMap<Slot, Bytes>,
-    /// A list's elements, and how often each is there. Where is not told.
+    /// A list's elements, with their counts. Notifications do not include positions.
     elements: BTreeMap<Bytes, usize>,
 }
 
@@ -45,7 +44,7 @@ impl Watcher {
         Self { index, ears, clock, notes }
     }
 
-    /// Follows a key.
+    /// Watches a key.
     pub(super) async fn watch(self, mut watch: Watch) {
         let mut slots = self.begin(&mut watch);
         while let Some(event) = watch.recv().await {
@@ -77,7 +76,7 @@ impl Watcher {
         }
     }
 
-    /// Follows who is present.
+    /// Watches a topic's presences.
     pub(super) async fn follow(self, mut diffs: PresenceDiffs) {
         let mut present: BTreeMap<(Bytes, PresenceRef), Bytes> = BTreeMap::new();
         while let Some(diff) = diffs.recv().await {
@@ -102,7 +101,7 @@ impl Watcher {
     }
 }
 
-/// Carries a difference out. Returns whether those who left were there, and those who came were not.
+/// Applies a presence diff. Returns whether every leaving session was present and every joining session was absent.
 fn apply(present: &mut BTreeMap<(Bytes, PresenceRef), Bytes>, diff: &Diff) -> bool {
     let mut fits = true;
     for (key, sessions) in &diff.leaves {
@@ -119,7 +118,7 @@ fn apply(present: &mut BTreeMap<(Bytes, PresenceRef), Bytes>, diff: &Diff) -> bo
 }
 
 impl Slots {
-    /// Carries a change out. Returns whether what it says was before was.
+    /// Applies a change. Returns whether the previous state that it reports matched the copy.
     fn apply(&mut self, change: &Change) -> bool {
         let value = |of: &Option<Bytes>| of.clone().unwrap_or_default();
         let slot = (change.shape, change.field.clone());
@@ -146,7 +145,7 @@ impl Slots {
         }
     }
 
-    /// As a reader sees it, a list in the order of its elements' bytes.
+    /// The contents as a reader would see them, except that list elements are sorted by their bytes.
     fn shown(&self) -> Shown {
         let of = |shape: Type| {
             let slots = self.values.iter().filter(move |((of, _), _)| *of == shape);

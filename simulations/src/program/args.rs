@@ -1,4 +1,4 @@
-//! What the program takes.
+//! Command-line arguments.
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -7,7 +7,7 @@ use clap::{Args, CommandFactory as _, Parser, Subcommand, ValueEnum};
 use headcount_simulations::plan::Plan;
 use headcount_simulations::trial::Where;
 
-/// How many nodes a cluster may have that is drawn.
+/// The allowed number of nodes in a generated plan.
 const NODES: RangeInclusive<u64> = 2..=Plan::MOST_NODES as u64;
 
 /// Plays simulated clusters, one per seed, and checks what headcount promises; replays and shrinks the plans of those
@@ -41,14 +41,14 @@ pub(super) enum Task {
 }
 
 impl Task {
-    /// Whether a task is called by this name.
+    /// Whether a visible subcommand has this name.
     pub(super) fn is_named(name: &str) -> bool {
         let arguments = Arguments::command();
         arguments.find_subcommand(name).is_some_and(|task| !task.is_hide_set())
     }
 }
 
-/// Which story.
+/// The arguments that select a generated plan.
 #[derive(Debug, Clone, Args)]
 pub(super) struct Story {
     /// The seed, which decides everything that is random
@@ -183,7 +183,7 @@ pub(super) struct ScaleTask {
     pub(super) report: PathBuf,
 }
 
-/// Takes a whole number of this range, and says so of anything else.
+/// A parser for an integer in this range. Its error message states the range.
 fn whole<T: TryFrom<u64>>(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<T, String> + Clone {
     move |text| {
         let number = text.parse().ok().filter(|number| range.contains(number));
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_that_make_no_sense_are_refused_with_an_error() {
+    fn invalid_flags_are_rejected_with_an_error() {
         for line in [
             "run --seed x",
             "run --nodes 1",
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_is_no_number_is_refused_with_the_range() {
+    fn an_invalid_number_is_rejected_with_the_allowed_range() {
         for (line, expected) in [
             ("swarm --seeds abc", "'abc' for '--seeds <SEEDS>': a whole number is expected, 1 or more"),
             ("swarm --seeds 0", "'0' for '--seeds <SEEDS>': a whole number is expected, 1 or more"),

@@ -1,4 +1,4 @@
-//! The scenarios.
+//! The `list` subcommand: prints the scenarios.
 
 use headcount_simulations::scenarios;
 

@@ -1,7 +1,7 @@
-//! Whether a seed means one history: the same in any process, wherever and with whatever around it the process runs.
+//! The `meta` subcommand: checks that a seed produces the same history in any process and environment.
 //!
-//! Each history is played by two processes. The second has none of the first one's environment variables, others
-//! instead, and another directory; hashes and addresses differ between processes anyway.
+//! Each seed runs in two processes. The second has different environment variables and another working directory. Hash
+//! keys and addresses differ between processes anyway.
 
 use std::process::Command;
 
@@ -28,7 +28,7 @@ pub(super) fn run(task: &MetaTask) -> Result<bool, Failure> {
     Ok(good)
 }
 
-/// Plays a seed twice. Returns whether it was the same.
+/// Runs a seed twice. Returns whether the traces match.
 fn compare(scenario: &str, seed: u64, minutes: u64, world: Where) -> Result<bool, Failure> {
     let mut first = trace_command(scenario, seed, minutes, world)?;
     let mut second = trace_command(scenario, seed, minutes, world)?;
@@ -43,7 +43,7 @@ fn compare(scenario: &str, seed: u64, minutes: u64, world: Where) -> Result<bool
     Ok(same)
 }
 
-/// Another process of this program that plays a seed.
+/// The command that runs a seed in a child process of this executable.
 fn trace_command(scenario: &str, seed: u64, minutes: u64, world: Where) -> Result<Command, Failure> {
     let program = std::env::current_exe().map_err(|error| format!("the path of this program is unknown: {error}"))?;
     let (seed, minutes, world) = (seed.to_string(), minutes.to_string(), world.to_string());
@@ -52,7 +52,7 @@ fn trace_command(scenario: &str, seed: u64, minutes: u64, world: Where) -> Resul
     Ok(command)
 }
 
-/// What a process says.
+/// Runs a command and returns its standard output.
 fn said(command: &mut Command) -> Result<String, Failure> {
     let output = command.output().map_err(|error| format!("a second process cannot be started: {error}"))?;
     if !output.status.success() {
@@ -61,7 +61,7 @@ fn said(command: &mut Command) -> Result<String, Failure> {
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
-/// The trace's hash and how much there was of it. Broken promises are no matter here; a panic is.
+/// Prints the trace's hash and size. Violations are ignored, but a panic is an error.
 pub(super) fn print_trace(story: &Story) -> Result<bool, Failure> {
     let trial = Trial::of(&story.plan()?, story.world.into());
     let Some(history) = &trial.history else {

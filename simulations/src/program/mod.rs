@@ -1,8 +1,8 @@
-//! What the program does, one file per task.
+//! The CLI, with one file for each subcommand.
 //!
-//! - `args`: what it takes; `story`: which plan is meant, and the command that names it
+//! - `args`: the arguments; `plans`: selecting, loading and saving plans, and the commands that replay them
 //! - `play`: `run` and `replay`; `swarm`; `shrink`; `meta`; `list`; `scale`
-//! - `stdout`: what it says
+//! - `stdout`: output
 
 mod args;
 mod list;
@@ -20,17 +20,17 @@ use clap::Parser as _;
 
 use args::{Arguments, Task};
 
-/// Why a task ended without an answer: in words that say what to do.
+/// The message of an error that ended a subcommand. It says what to do.
 type Failure = String;
 
-/// The exit code of a program that was stopped before it was done, as shells have it for Ctrl-C.
+/// The exit code after Ctrl-C, by shell convention.
 const STOPPED: u8 = 130;
 
-/// How a task ended that has an answer.
+/// The outcome of a subcommand that did not end in an error.
 enum End {
     Kept,
     Broken,
-    /// By Ctrl-C; it has said how to go on.
+    /// Interrupted by Ctrl-C. The command to resume has been printed.
     Interrupted,
 }
 
@@ -40,7 +40,7 @@ impl From<bool> for End {
     }
 }
 
-/// Runs the program.
+/// Runs the CLI.
 pub(crate) fn run() -> ExitCode {
     let result = match Arguments::parse().task {
         Task::Run(task) => play::run(&task).map(End::from),

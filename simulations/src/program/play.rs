@@ -1,4 +1,4 @@
-//! One plan, played once, and all that is to say about it.
+//! The `run` and `replay` subcommands: run one plan and print the results.
 
 use headcount_simulations::checkers::Verdict;
 use headcount_simulations::plan::Plan;
@@ -50,7 +50,7 @@ fn play(plan: &Plan, world: Where, command: &str, output: &Output) -> Result<boo
     Ok(trial.is_good())
 }
 
-/// How a promise fared. One of which nothing was judged was not kept either.
+/// Formats a guarantee's result. A guarantee with no checked cases is reported as untested.
 fn outcome(verdict: &Verdict) -> String {
     match (verdict.is_kept(), verdict.judged) {
         (true, 0) => "not put to the test".to_owned(),
@@ -59,7 +59,7 @@ fn outcome(verdict: &Verdict) -> String {
     }
 }
 
-/// What clients asked and were answered, and what they heard, in the order of the answers.
+/// Prints the clients' requests, replies and received events, ordered by the time of the reply or event.
 fn answers(trial: &Trial) {
     let Some(history) = &trial.history else { return };
     let asked = history.asked.iter().map(|asked| {
@@ -76,10 +76,10 @@ fn answers(trial: &Trial) {
     }
 }
 
-/// Breaches of a promise that are told; a report has all.
+/// The maximum number of violations printed for each guarantee. The HTML report lists more.
 const MOST_BREACHES: usize = 5;
 
-/// What was broken, where, and how to see it again.
+/// Describes the violations and how to reproduce them.
 pub(super) fn failure(trial: &Trial, command: &str) -> String {
     let plan = &trial.plan;
     let mut lines = vec![format!("{} seed {} broke a promise (commit {COMMIT}):", plan.scenario, plan.seed)];

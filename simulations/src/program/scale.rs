@@ -1,6 +1,6 @@
-//! What a cluster costs as it grows: idle, for a write and until all have it, and for a join.
+//! The `scale` subcommand: measures how the cost of idling, of a write and of a join grows with the cluster.
 //!
-//! Measured in the core world, where all that passes between nodes is counted. The law is a power of the number of
+//! It uses the core world, which counts all traffic between nodes. Growth is reported as a power of the number of
 //! nodes, fitted to the logarithms by least squares.
 
 use futures::FutureExt as _;
@@ -16,7 +16,7 @@ use super::args::ScaleTask;
 use super::stdout::say;
 use super::story::{check_writable, write};
 
-/// What was measured with so many nodes.
+/// The measurements for one cluster size.
 struct Measured {
     nodes: usize,
     idle_messages: f64,
@@ -28,7 +28,7 @@ struct Measured {
     joined_ms: u64,
 }
 
-/// What a node may be expected to spend on doing nothing, in bytes a second: a million bits.
+/// The acceptable traffic of an idle node, in bytes per second (1 Mbit/s).
 const SENSIBLE_IDLE: f64 = 125_000.0;
 
 pub(super) fn run(task: &ScaleTask) -> Result<bool, Failure> {
@@ -84,7 +84,7 @@ pub(super) fn run(task: &ScaleTask) -> Result<bool, Failure> {
     Ok(true)
 }
 
-/// The law of growth in words.
+/// Describes the growth rate.
 fn law(points: &[(f64, f64)]) -> String {
     let power = exponent(points);
     let words = match power {
@@ -97,7 +97,7 @@ fn law(points: &[(f64, f64)]) -> String {
     format!("n^{power:.2}, {words}")
 }
 
-/// Up to how many nodes a full mesh is sensible: every node tells of every other all the time.
+/// Estimates the largest practical size of a full mesh, in which every node constantly gossips about every other.
 fn sensible(idle_bytes: &[(f64, f64)]) -> Option<String> {
     let power = exponent(idle_bytes);
     let (nodes, bytes) = *idle_bytes.last()?;
@@ -110,7 +110,7 @@ fn sensible(idle_bytes: &[(f64, f64)]) -> Option<String> {
 const MEETING_MS: u64 = 120_000;
 const IDLE_MS: u64 = 5_000;
 const WRITES: usize = 20;
-/// Nodes that write: of each writer's operations every node keeps a log for a while.
+/// The number of nodes that write. Every node keeps a log of each writer's operations for a while.
 const WRITERS: usize = 5;
 const WRITE_GAP_MS: u64 = 200;
 const STEP_MS: u64 = 5;
@@ -140,7 +140,7 @@ fn measure(nodes: usize) -> Result<Measured, Failure> {
     })
 }
 
-/// Waits until all are ready and linked with all. Returns how long that took.
+/// Waits until all nodes are ready and fully linked. Returns the time taken, in milliseconds.
 fn meet(world: &mut CoreWorld, nodes: usize) -> Result<u64, Failure> {
     let began = world.now_ms();
     let has_met =
@@ -162,7 +162,7 @@ fn pass(world: &mut CoreWorld, ms: u64) {
     world.advance_to(later);
 }
 
-/// Messages and bytes of links for each of some writes, beyond what would have passed anyway.
+/// Measures the link messages and bytes per write, excluding idle traffic.
 fn write_some(world: &mut CoreWorld, nodes: usize, idle: &Carried) -> Result<(f64, f64), Failure> {
     let (before, began) = (world.carried(), world.now_ms());
     for number in 0..WRITES {
@@ -178,8 +178,8 @@ fn write_some(world: &mut CoreWorld, nodes: usize, idle: &Carried) -> Result<(f6
     Ok((per_write(written.frames, idle.frames), per_write(written.frame_bytes, idle.frame_bytes)))
 }
 
-/// The last node leaves and starts again: how long until it is ready and linked with all, and the bytes that this costs
-/// all together.
+/// Restarts the last node gracefully. Returns the time until it is ready and fully linked, and the total bytes that the
+/// join cost.
 fn join(world: &mut CoreWorld, nodes: usize, idle: &Carried) -> Result<(u64, f64), Failure> {
     let node = nodes - 1;
     world.inject(&Fault::Leave { node });
@@ -196,7 +196,7 @@ fn join(world: &mut CoreWorld, nodes: usize, idle: &Carried) -> Result<(u64, f64
     Ok((joined_ms, all(&joining) - all(idle) * share))
 }
 
-/// How long it takes until all nodes have a write of the first.
+/// Measures how long a write on the first node takes to reach all nodes.
 fn converge(world: &mut CoreWorld, nodes: usize) -> Result<u64, Failure> {
     let began = world.now_ms();
     let Some(look) = world.look(0) else { return Err("n0 does not run".to_owned()) };
@@ -227,7 +227,7 @@ fn difference(after: &Carried, before: &Carried) -> Carried {
     }
 }
 
-/// The power of the number of nodes that fits best.
+/// The exponent of the power law that best fits the points.
 fn exponent(points: &[(f64, f64)]) -> f64 {
     let logs: Vec<(f64, f64)> = points.iter().map(|(x, y)| (x.max(1e-9).ln(), y.max(1e-9).ln())).collect();
     let count = logs.len() as f64;
@@ -243,7 +243,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_power_law_is_found_again() {
+    fn the_exponent_of_a_power_law_is_recovered() {
         let points: Vec<(f64, f64)> = [10.0_f64, 100.0, 300.0].iter().map(|n| (*n, 3.0 * n.powf(1.5))).collect();
         assert!((exponent(&points) - 1.5).abs() < 1e-9);
     }

@@ -1,4 +1,4 @@
-//! Makes a plan smaller that breaks a promise.
+//! The `shrink` subcommand: minimizes a plan that violates a guarantee.
 
 use headcount_simulations::plan::Plan;
 use headcount_simulations::report;

@@ -1,20 +1,19 @@
-//! What the program says, line by line.
+//! Line output that handles a closed pipe.
 //!
-//! A reader may go away before the end, as `head` does; then the program ends without another word. Its exit code is
-//! the one that shells show for a process that SIGPIPE ended, because the others speak of promises. Taking the signal
-//! itself instead would need `unsafe`.
+//! If the reader exits early, as `head` does, the CLI exits silently. It uses the exit code that shells show for
+//! SIGPIPE, because the lower codes report test results. Restoring the signal's default action would need `unsafe`.
 
 use std::fmt;
 use std::io::{self, ErrorKind, Write};
 use std::process;
 
-/// 128 and SIGPIPE's number.
+/// 128 plus the number of SIGPIPE.
 const NOBODY_READS: i32 = 141;
 
-/// What cannot be said.
+/// The exit code for any other write error.
 const CANNOT_SAY: i32 = 2;
 
-/// Says a line: as `println!`, which panics when nobody reads.
+/// Prints a line. Unlike `println!`, it does not panic if the pipe is closed.
 macro_rules! say {
     ($($words:tt)*) => { $crate::program::stdout::say_line(format_args!($($words)*)) };
 }
@@ -29,7 +28,7 @@ pub(super) fn say_line(words: fmt::Arguments) {
     process::exit(CANNOT_SAY);
 }
 
-/// Says why a task ended without an answer. When standard error is closed too, nothing is left to say it on.
+/// Prints an error message. A failure to write to standard error is ignored, since it cannot be reported.
 pub(super) fn complain(words: &str) {
     let _ = writeln!(io::stderr().lock(), "error: {words}");
 }

@@ -1,4 +1,4 @@
-//! Which plan is meant, and the command that names it.
+//! Selecting, loading and saving plans, and formatting the commands that replay them.
 
 use std::fs;
 use std::io;
@@ -14,14 +14,14 @@ use strsim::jaro_winkler;
 use super::Failure;
 use super::args::{Story, Task};
 
-/// From where on a name is taken for another one's misspelling; equal ones are 1.
+/// The similarity above which a name is suggested as a correction. Identical names score 1.
 const ALIKE: f64 = 0.75;
 
-/// Whole nodes cost the square of their number.
+/// The node limit of the full world, whose cost is quadratic in the number of nodes.
 const MOST_FULL_NODES: usize = 20;
 
 impl Story {
-    /// The plan of a seed.
+    /// Generates the seed's plan.
     pub(super) fn plan(&self) -> Result<Plan, Failure> {
         let scenario = scenario(self.scenario.as_deref().unwrap_or("storm"))?;
         let nodes = self.nodes.map_or(scenario.nodes, |nodes| nodes as usize);
@@ -29,7 +29,7 @@ impl Story {
         Ok(scenario.plan(self.seed, nodes, Duration::from_mins(self.minutes)))
     }
 
-    /// The plan of a file, or else of the seed, and the command that replays it.
+    /// Loads the plan in `file`, or else generates the seed's plan. Also returns the command that replays it.
     pub(super) fn plan_or(&self, file: Option<&Path>) -> Result<(Plan, String), Failure> {
         let Some(file) = file else {
             let plan = self.plan()?;
@@ -42,7 +42,7 @@ impl Story {
     }
 }
 
-/// The plan in a file, one that can be played.
+/// Reads and validates a plan file.
 fn read(file: &Path) -> Result<Plan, Failure> {
     let shown = file.display();
     let text = fs::read_to_string(file).map_err(|error| unreadable(file, &error))?;
@@ -58,7 +58,7 @@ fn read(file: &Path) -> Result<Plan, Failure> {
     Ok(plan)
 }
 
-/// Why there is no plan in a file. A number is most likely meant as a seed.
+/// The error for an unreadable plan file. A numeric name was probably meant as a seed.
 fn unreadable(file: &Path, error: &io::Error) -> Failure {
     let shown = file.display();
     match file.to_str().and_then(|name| name.parse::<u64>().ok()) {
@@ -69,7 +69,7 @@ fn unreadable(file: &Path, error: &io::Error) -> Failure {
     }
 }
 
-/// The scenario of this name.
+/// Finds a scenario by name.
 pub(super) fn scenario(name: &str) -> Result<&'static Scenario, Failure> {
     scenarios::by_name(name).ok_or_else(|| {
         if Task::is_named(name) {
@@ -99,12 +99,12 @@ pub(super) fn command_of(plan: &Plan, minutes: u64, world: Where) -> String {
     format!("{program} replay --scenario {scenario} --seed {seed} --nodes {nodes} --minutes {minutes} --world {world}")
 }
 
-/// How this program was called, so that a command can be copied.
+/// The name by which this executable was invoked, so that printed commands can be copied.
 pub(super) fn program() -> String {
     std::env::args().next().unwrap_or_else(|| "headcount-simulations".to_owned())
 }
 
-/// The commit that the program was built of, as `build.rs` found it.
+/// The commit from which the CLI was built, as recorded by `build.rs`.
 pub(super) const COMMIT: &str = env!("HEADCOUNT_COMMIT");
 
 /// Writes a plan to a file.
@@ -114,7 +114,7 @@ pub(super) fn save(plan: &Plan, file: &Path) -> Result<(), Failure> {
     write(file, &text)
 }
 
-/// Says whether a file can be written, before much is done for what goes into it. What is in it stays.
+/// Checks that a file is writable, before its contents are computed. Existing contents are preserved.
 pub(super) fn check_writable(file: &Path) -> Result<(), Failure> {
     let opened = fs::OpenOptions::new().append(true).create(true).open(file);
     opened.map(drop).map_err(|error| format!("{} cannot be written: {error}", file.display()))

@@ -1,4 +1,4 @@
-//! Many seeds: each its own history, and together enough that everything occurs at least once.
+//! The `swarm` subcommand: runs many seeds, and checks that together they cover every required event.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -23,25 +23,25 @@ use super::stdout::say;
 use super::story::{self, check_nodes, command_of, scenario};
 use super::{End, Failure};
 
-/// One history to be.
+/// A seed's plan, ready to run.
 struct Seed {
     plan: Plan,
     minutes: u64,
     world: Where,
 }
 
-/// What is kept of a history.
+/// The summary of one run.
 struct Outcome {
     virtual_ms: u64,
     asked: u64,
     occurred: BTreeMap<Occurrence, u64>,
-    /// How much was judged by each promise, in their order.
+    /// The number of checked cases for each guarantee, in order.
     judged: Vec<Judgement>,
-    /// In words.
+    /// A description of the violations, if any.
     broken: Option<String>,
 }
 
-/// How much was judged by a promise.
+/// The number of cases checked for a guarantee.
 #[derive(Debug, Clone, Copy)]
 struct Judgement {
     promise: &'static str,
@@ -55,15 +55,15 @@ impl From<&Verdict> for Judgement {
     }
 }
 
-/// What the swarm hears while seeds are played.
+/// An event that the swarm's main thread receives.
 enum News {
-    /// The seed at this place was.
+    /// The seed at this index has finished.
     Played(usize, Box<Outcome>),
     /// Ctrl-C was pressed.
     Interrupted,
 }
 
-/// Seeds, and minutes of all together, from which on a swarm has no excuse for something that never occurred.
+/// The number of seeds, and their total minutes, from which a swarm must cover every required event.
 const ENOUGH_SEEDS: u64 = 100;
 const ENOUGH_MINUTES: u64 = 100;
 
@@ -72,7 +72,7 @@ pub(super) fn run(task: &SwarmTask) -> Result<End, Failure> {
     let count = if task.regressions { regressions::all().len() as u64 } else { task.seeds };
     let jobs = task.jobs.map_or_else(|| thread::available_parallelism().map_or(1, usize::from), usize::from);
     let bar = bar(count);
-    #[allow(clippy::disallowed_methods)] // How fast the machine is, is no part of any history.
+    #[allow(clippy::disallowed_methods)] // Real time is only reported, and affects no history.
     let began = Instant::now();
     let mut sum = Sum::default();
     let mut judged = Judged::default();
@@ -96,7 +96,7 @@ pub(super) fn run(task: &SwarmTask) -> Result<End, Failure> {
     Ok(End::from(sum.failed == 0 && complete))
 }
 
-/// Why not everything must occur in so many seeds; `None` when it must.
+/// The reason why full coverage is not required of this swarm, or `None` if it is.
 fn excuse(task: &SwarmTask, played: u64) -> Option<String> {
     if task.scenario.as_deref().is_some_and(|name| name != "storm") {
         return Some("one scenario does not cover".to_owned());
@@ -106,7 +106,7 @@ fn excuse(task: &SwarmTask, played: u64) -> Option<String> {
     (!is_enough).then(|| format!("{played} {seeds} too few for"))
 }
 
-/// The command that plays the seeds which an interrupted swarm has not judged, the first `judged` being done.
+/// The command that resumes an interrupted swarm whose first `completed` seeds are complete.
 fn how_to_go_on(task: &SwarmTask, judged: u64) -> String {
     if task.regressions {
         return "a swarm of noted seeds always starts with the first; run it again".to_owned();
@@ -128,12 +128,12 @@ fn how_to_go_on(task: &SwarmTask, judged: u64) -> String {
     format!("go on with --from {from}: {command}")
 }
 
-/// Which seeds have been judged: several are played at a time, and they end in any order.
+/// The completed seeds. Seeds run in parallel and finish in any order.
 #[derive(Debug, Default)]
 struct Judged {
-    /// All before this place,
+    /// All seeds before this index are complete.
     before: usize,
-    /// and these after it.
+    /// The indices of the completed seeds after that.
     beyond: BTreeSet<usize>,
 }
 
@@ -151,7 +151,7 @@ fn bar(count: u64) -> ProgressBar {
     // The template is a constant that parses.
     if let Ok(style) = ProgressStyle::with_template("{bar:20} {pos}/{len} seeds, {per_sec}, {eta} left; {msg}") {
         bar.set_style(style.with_key("per_sec", |state: &ProgressState, text: &mut dyn Write| {
-            // A terminal that takes no more text is no matter of the swarm's.
+            // A failure to draw the progress bar does not affect the swarm.
             let _ = write!(text, "{:.1} a second", state.per_sec());
         }));
     }
@@ -164,10 +164,10 @@ fn numbers(task: &SwarmTask) -> Range<u64> {
     task.from..task.from.saturating_add(task.seeds)
 }
 
-/// The plan of each seed, the first, the second and so on.
+/// Maps an index in the swarm to that seed's plan.
 type Seeds = Arc<dyn Fn(usize) -> Seed + Send + Sync>;
 
-/// Makes the plan of each seed.
+/// Returns the function that generates each seed's plan.
 fn seeds(task: &SwarmTask) -> Result<Seeds, Failure> {
     if task.regressions {
         let noted = regressions::all();
@@ -189,8 +189,8 @@ fn seeds(task: &SwarmTask) -> Result<Seeds, Failure> {
     }))
 }
 
-/// Plays all, so many at a time, and tells each outcome and its place as it comes, for as long as `tell` wants more.
-/// Returns whether Ctrl-C ended it. What is being played at an early end is left behind.
+/// Runs the seeds on `jobs` threads. Passes each index and outcome to the callback, until it returns false. Returns
+/// whether Ctrl-C interrupted the swarm. Seeds that are still running after an early stop are abandoned.
 fn play_all(seed: &Seeds, count: usize, jobs: usize, mut tell: impl FnMut(usize, &Outcome) -> bool) -> bool {
     let next = Arc::new(AtomicUsize::new(0));
     let (news, heard) = mpsc::channel();
@@ -216,11 +216,11 @@ fn play_all(seed: &Seeds, count: usize, jobs: usize, mut tell: impl FnMut(usize,
     false
 }
 
-/// Waits for Ctrl-C. Where the system has no such thing, there is none to hear.
+/// Waits for Ctrl-C and reports it. Returns immediately if the signal cannot be handled.
 fn hear_interrupt(news: &Sender<News>) {
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_io().build() else { return };
     if runtime.block_on(tokio::signal::ctrl_c()).is_ok() {
-        // The swarm may be over.
+        // The swarm may already have finished.
         let _ = news.send(News::Interrupted);
     }
 }
@@ -230,13 +230,13 @@ fn outcome_of(seed: &Seed) -> Outcome {
     let occurred = trial.history.as_ref().map(sometimes::in_history).unwrap_or_default();
     let broken = (!trial.is_good()).then(|| failure(&trial, &command_of(&seed.plan, seed.minutes, seed.world)));
     let asked = trial.history.as_ref().map_or(0, |history| history.asked.len() as u64);
-    // Where a panic ended it, no checker had a say.
+    // After a panic, no checker ran.
     let verdicts = trial.history.iter().flat_map(|_| &trial.verdicts);
     let judged = verdicts.map(Judgement::from).collect();
     Outcome { virtual_ms: seed.plan.storm_ms + seed.plan.calm_ms, asked, occurred, judged, broken }
 }
 
-/// All outcomes together.
+/// The totals of all outcomes.
 #[derive(Default)]
 struct Sum {
     played: u64,
@@ -264,13 +264,13 @@ impl Sum {
         }
     }
 
-    /// What came of all so far, for a line that is written over.
+    /// A short summary for the progress bar.
     fn shortly(&self) -> String {
         let kept = if self.failed == 0 { "all kept".to_owned() } else { format!("{} FAILED", self.failed) };
         format!("{kept}, {} faults", self.faults())
     }
 
-    /// How often faults did something.
+    /// How often faults took effect.
     fn faults(&self) -> u64 {
         let is_fault = |occurrence: &Occurrence| matches!(occurrence, Occurrence::Fault(_));
         self.occurred.iter().filter(|(occurrence, _)| is_fault(occurrence)).map(|(_, count)| count).sum()
@@ -301,7 +301,8 @@ impl Sum {
         }
     }
 
-    /// Says what never occurred, and which promises were never put to the test. Returns whether that is all right.
+    /// Prints the events that never occurred and the guarantees that were never checked. Returns whether the coverage
+    /// is acceptable.
     fn print_missing(&self, excuse: Option<String>) -> bool {
         let missing: Vec<String> = sometimes::all()
             .into_iter()
@@ -333,7 +334,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seeds_that_were_judged_out_of_turn_do_not_hide_one_that_was_not() {
+    fn seeds_that_finish_out_of_order_do_not_hide_an_unfinished_one() {
         let mut judged = Judged::default();
         for (place, before) in [(1, 0), (3, 0), (0, 2), (4, 2), (2, 5)] {
             judged.add(place);

@@ -1,4 +1,4 @@
-//! Lines over time, and lines over the number of nodes.
+//! Line charts over time, and over the number of nodes.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -13,13 +13,13 @@ const LEFT: f64 = 60.0;
 const BOTTOM: f64 = 24.0;
 const COLOURS: [&str; 5] = ["--a", "--b", "--c", "--d", "--e"];
 
-/// A line with a name.
+/// A named data series.
 struct Line {
     name: String,
     points: Vec<(f64, f64)>,
 }
 
-/// How long nodes have differed, in seconds, at each moment. A node that stands still or is not ready is not counted.
+/// Plots how many seconds the replicas have differed. Nodes that are paused or not ready are ignored.
 pub(super) fn convergence(history: &History) -> String {
     let mut agreed_at = 0;
     let points = history.samples.iter().map(|sample| {
@@ -34,7 +34,7 @@ pub(super) fn convergence(history: &History) -> String {
     plot("convergence delay", &[line])
 }
 
-/// Members, fields and values that readers of each node see under the keys of owned rows.
+/// Plots how many entries each node shows under the keys that hold ephemeral entries.
 pub(super) fn owned_rows(history: &History) -> String {
     let lines: Vec<Line> = (0..history.plan.nodes)
         .map(|node| {
@@ -49,7 +49,7 @@ pub(super) fn owned_rows(history: &History) -> String {
     plot("owned rows by node", &lines)
 }
 
-/// Bytes a second, of gossip and of links.
+/// Plots gossip and link traffic, in bytes per second.
 pub(super) fn bytes(history: &History) -> String {
     let rate = |of: fn(&Sample) -> u64| {
         let pairs = history.samples.windows(2).filter(|pair| pair[1].at > pair[0].at);
@@ -72,7 +72,7 @@ pub(super) fn bytes(history: &History) -> String {
     plot("bytes between nodes", &lines) + &sum
 }
 
-/// Values over numbers of nodes, both axes in decades.
+/// Plots values against the number of nodes, on logarithmic axes.
 pub(super) fn growth(points: &[(f64, f64)]) -> String {
     let logs = |(x, y): &(f64, f64)| (x.max(1e-9).log10(), y.max(1e-9).log10());
     let line = Line {
@@ -139,7 +139,7 @@ fn plot(label: &str, lines: &[Line]) -> String {
     svg
 }
 
-/// The smallest and the largest, apart.
+/// The minimum and maximum, widened if necessary so that they differ.
 fn bounds(values: impl Iterator<Item = f64>) -> (f64, f64) {
     let (min, max) = values.fold((f64::MAX, f64::MIN), |(min, max), value| (min.min(value), max.max(value)));
     if min > max {

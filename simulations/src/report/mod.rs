@@ -1,9 +1,8 @@
-//! One page about one history: what was played, what the checkers say, when what happened.
+//! The HTML report of a run: its plan, the checkers' results and a timeline.
 //!
-//! The page is one file that needs nothing else: no script, no font, no picture from elsewhere, so that it can be
-//! mailed, kept as an artifact of a build and opened years later. It follows the reader's light or dark, and a phone's
-//! width. Everything that comes from a history is escaped on its way in: `Page` takes text, and only this folder writes
-//! markup.
+//! The report is one self-contained file, with no scripts and no external fonts or images, so it can be mailed, kept as
+//! a build artifact and opened years later. It supports light and dark themes and narrow screens. All data from a
+//! history is escaped: `Page` accepts text, and only this module writes markup.
 
 mod charts;
 mod page;
@@ -18,12 +17,12 @@ use crate::plan::Event;
 use crate::sometimes;
 use crate::trial::Trial;
 
-/// How much around a breach is listed, in milliseconds before and after it.
+/// How many milliseconds of events are listed before and after a violation.
 const NEAR_MS: (u64, u64) = (15_000, 3_000);
-/// Lines that are listed at most.
+/// The maximum number of lines in a list.
 const MOST_LINES: usize = 400;
 
-/// The page about a trial. `command` replays it, `commit` says of which code it is.
+/// Renders the report of a trial. `command` is the command that replays it, and `commit` identifies the code.
 pub fn html(trial: &Trial, command: &str, commit: &str) -> String {
     let plan = &trial.plan;
     let mut page = Page::new(&format!("{} · seed {}", plan.scenario, plan.seed));
@@ -74,7 +73,7 @@ fn occurrences(page: &mut Page, history: &History) {
     page.table("What occurred", &["", "times"], rows);
 }
 
-/// What happened around the first breach; without one, nothing is listed.
+/// Lists the events around the first violation, if there is one.
 fn near_breaches(page: &mut Page, trial: &Trial) {
     let Some(at) = trial.broken().flat_map(|verdict| &verdict.broken).map(|breach| breach.at).min() else { return };
     let (from, until) = (at.saturating_sub(NEAR_MS.0), at + NEAR_MS.1);
@@ -103,7 +102,7 @@ fn settings(page: &mut Page, trial: &Trial) {
     page.lines("Settings", settings.lines().map(str::to_owned));
 }
 
-/// What was asked and what came of it, and when that was known.
+/// Describes a request and its outcome, and returns the time at which the outcome was known.
 pub fn answer_words(asked: &Asked) -> (u64, String) {
     let (at, outcome) = match (&asked.answer, asked.given_up, asked.process) {
         (Some((at, Ok(reply))), ..) => (*at, format!("{reply:?}")),
@@ -115,7 +114,7 @@ pub fn answer_words(asked: &Asked) -> (u64, String) {
     (at, format!("{} -> {outcome}", asked.ask))
 }
 
-/// A step in words.
+/// Describes a step.
 pub fn step_words(event: &Event) -> String {
     match event {
         Event::Fault(fault) => fault.to_string(),
@@ -123,8 +122,7 @@ pub fn step_words(event: &Event) -> String {
     }
 }
 
-/// Commands that fill a room are pages long.
-/// The beginning of what is too long to be read.
+/// Truncates text to 240 characters and marks the cut. Commands that fill a room can be pages long.
 pub fn shortened(words: &str) -> String {
     const MOST_CHARS: usize = 240;
     if words.chars().count() <= MOST_CHARS {
@@ -133,13 +131,12 @@ pub fn shortened(words: &str) -> String {
     words.chars().take(MOST_CHARS).chain("..".chars()).collect()
 }
 
-/// Minutes, seconds and milliseconds.
+/// Formats a time as minutes, seconds and milliseconds.
 pub fn clock(ms: u64) -> String {
     format!("{:02}:{:02}.{:03}", ms / 60_000, ms / 1000 % 60, ms % 1000)
 }
 
-/// The page with a plot of how something grows with the number of nodes; `series` are named, each a list of (nodes,
-/// value).
+/// Renders a page that plots growth against the number of nodes. Each series has a name and (nodes, value) points.
 pub fn growth(title: &str, notes: &[String], series: &[(&str, Vec<(f64, f64)>)]) -> String {
     let mut page = Page::new(title);
     for (name, points) in series {
@@ -149,7 +146,7 @@ pub fn growth(title: &str, notes: &[String], series: &[(&str, Vec<(f64, f64)>)])
     page.finish()
 }
 
-/// A figure's beginning; whoever calls closes it.
+/// Returns an opening `svg` tag, which the caller must close.
 fn open_svg(width: f64, height: f64, label: &str) -> String {
     let mut svg = String::new();
     // Writing to a string cannot fail.
@@ -187,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_names_what_was_broken_and_how_to_see_it_again() {
+    fn a_report_names_the_violation_and_the_replay_command() {
         let page = html(&trial("n1 differs from n2"), "replay --seed 1", "abc");
         for part in
             ["G1", "n1 differs from n2", "00:20.000", "replay --seed 1", "not put to the test", "broken 1 times"]
@@ -197,13 +194,13 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_from_a_history_is_never_markup() {
+    fn text_from_a_history_is_escaped() {
         let page = html(&trial("<script>alert(1)</script> & \"quotes\""), "<b>", "'");
         assert!(!page.contains("<script>") && !page.contains("<b>"));
         assert!(page.contains("&lt;script&gt;alert(1)&lt;/script&gt; &amp; &quot;quotes&quot;"));
     }
 
-    /// Two nodes, one of which dies, and that once differed.
+    /// A history of two nodes that briefly differ, one of which dies.
     fn history(plan: Plan) -> History {
         let origin = |node: usize| Origin(node as u64);
         let seen = |node: usize, digest| Seen {
@@ -257,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_shows_who_ran_until_when_and_how_long_nodes_differed() {
+    fn a_report_shows_process_lifetimes_and_convergence_delay() {
         let mut trial = trial("x");
         trial.history = Some(history(trial.plan.clone()));
         let page = html(&trial, "c", "c");
@@ -273,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_page_needs_nothing_from_elsewhere() {
+    fn a_report_is_self_contained() {
         let page = html(&trial("x"), "c", "c");
         assert!(
             !page.contains("http://")

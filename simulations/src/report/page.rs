@@ -1,8 +1,8 @@
-//! The page itself: its head, its style, and the few shapes that its parts come in.
+//! The HTML builder for reports: the document head, the stylesheet and the section types.
 
 use std::fmt::Write as _;
 
-/// A page that is being written.
+/// An HTML page under construction.
 pub(super) struct Page {
     html: String,
 }
@@ -49,7 +49,7 @@ impl Page {
         self.push(format_args!("<pre>{}</pre>\n", escape(text)));
     }
 
-    /// A part whose markup was written in this folder.
+    /// Adds a section. `markup` is not escaped, so it must come from the report module.
     pub(super) fn section(&mut self, title: &str, markup: &str) {
         self.push(format_args!("<h2>{}</h2>\n<div class=\"scroll\">{markup}</div>\n", escape(title)));
     }
@@ -70,7 +70,7 @@ impl Page {
         self.html.push_str("</table></div>\n");
     }
 
-    /// Lines as they are; nothing when there are none.
+    /// Adds a section of preformatted lines, unless there are none.
     pub(super) fn lines(&mut self, title: &str, lines: impl Iterator<Item = String>) {
         let lines: Vec<String> = lines.collect();
         if !lines.is_empty() {
@@ -89,7 +89,7 @@ impl Page {
     }
 }
 
-/// Text that stays text, between tags and in attributes.
+/// Escapes text for use in HTML elements and attributes.
 pub(super) fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for letter in text.chars() {

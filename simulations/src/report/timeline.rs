@@ -1,4 +1,4 @@
-//! When each node ran, stood still and was down, and when what went wrong.
+//! The timeline chart: when each node was running, paused or stopped, and when faults occurred.
 
 use std::fmt::Write as _;
 
@@ -10,10 +10,10 @@ use crate::plan::FaultKind;
 const WIDTH: f64 = 1000.0;
 const LEFT: f64 = 40.0;
 const LANE: f64 = 22.0;
-/// Faults of links that a picture can show.
+/// The maximum number of faults marked on the chart.
 const MOST_MARKS: usize = 4_000;
 
-/// The figure and its legend.
+/// Renders the chart and its legend.
 pub(super) fn svg(history: &History) -> String {
     let plan = &history.plan;
     let end = (plan.storm_ms + plan.calm_ms).max(1);
@@ -91,7 +91,7 @@ fn bar(from: f64, until: f64, y: f64, height: f64, colour: &str, title: &str) ->
     )
 }
 
-/// From when until when who stood still, as samples saw it.
+/// The node, start and end of each pause, according to the samples.
 fn pauses(history: &History, end: u64) -> Vec<(usize, u64, u64)> {
     let mut spans = Vec::new();
     for node in 0..history.plan.nodes {
@@ -125,7 +125,7 @@ fn legend(history: &History) -> String {
     legend
 }
 
-/// How often faults of some kinds did something, in words.
+/// Formats how often the selected kinds of fault took effect.
 fn counts(history: &History, is_meant: impl Fn(FaultKind) -> bool) -> String {
     let counts = FaultKind::ALL.into_iter().filter(|kind| is_meant(*kind)).filter_map(|kind| {
         let count = history.occurred.get(&kind).filter(|count| **count > 0)?;

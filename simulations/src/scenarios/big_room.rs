@@ -1,4 +1,4 @@
-//! A room of ten thousand members that come and go, on nodes that come and go.
+//! A room of 10,000 members who join and leave, while nodes restart or are partitioned.
 
 use super::Scenario;
 use crate::drawing::{Activity, Draft, Workload};
@@ -9,7 +9,7 @@ pub(super) const SCENARIO: Scenario =
 
 const MEMBERS: u64 = 10_000;
 const BATCH: u64 = 250;
-/// The first of the clients that fill the room, one on each node.
+/// The first of the clients that fill the room, one for each node.
 const FILLERS: u32 = 900;
 
 fn tell(draft: &mut Draft) {

@@ -1,4 +1,4 @@
-//! Clocks are wrong, by seconds or by minutes, and are set right or worse, while keys expire.
+//! Clocks are skewed by up to an hour and jump repeatedly, while keys expire.
 
 use super::Scenario;
 use crate::drawing::{Activity, Draft, Workload};

@@ -1,4 +1,4 @@
-//! All die at once, as when the power of a rack fails, and start in some order with nothing.
+//! All nodes die at once, as when a rack loses power, and restart in random order.
 
 use super::Scenario;
 use crate::drawing::{Draft, Workload};

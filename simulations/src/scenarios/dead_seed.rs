@@ -1,4 +1,4 @@
-//! A node that all others were told to begin with is dead for ever, and others have to start without it.
+//! Seed nodes die permanently, and other nodes must restart without them.
 
 use super::Scenario;
 use crate::drawing::{Draft, Workload};
@@ -9,7 +9,7 @@ pub(super) const SCENARIO: Scenario =
 
 fn tell(draft: &mut Draft) {
     Workload::of_everything(400).draw(draft);
-    // The first three are everybody's seeds; one stays.
+    // The first three nodes are the seed nodes. At least one of them survives.
     let dead = draft.dice.between(1, 2) as usize;
     let seeds: Vec<usize> = draft.dice.shuffled(3.min(draft.nodes - 1)).into_iter().take(dead).collect();
     for node in &seeds {

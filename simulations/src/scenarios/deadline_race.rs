@@ -1,5 +1,4 @@
-//! Several give a key a life at the same moment, each another, or take it away; clocks are wrong, and links break
-//! meanwhile.
+//! Several nodes concurrently set different TTLs on a key or remove its TTL, while clocks are skewed and links fail.
 
 use super::Scenario;
 use crate::drawing::{Activity, Draft, Workload};
@@ -12,7 +11,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     tell,
 };
 
-/// The first of the racers, one on each node.
+/// The first of the racing clients, one for each node.
 const RACERS: u32 = 900;
 
 fn tell(draft: &mut Draft) {
@@ -40,7 +39,7 @@ fn tell(draft: &mut Draft) {
     }
 }
 
-/// One makes the key, all give it a life, and somebody looks again and again.
+/// One node creates a key, all nodes set its TTL, and random nodes then read it repeatedly.
 fn run(draft: &mut Draft, race: usize, at: u64) {
     let key = format!("life:{race}");
     let maker = draft.dice.index(draft.nodes);
@@ -55,7 +54,7 @@ fn run(draft: &mut Draft, race: usize, at: u64) {
     };
     ask(draft, at, maker, words);
     if draft.dice.percent(50) {
-        // So that there is a life to be taken away.
+        // Give `PERSIST` a TTL to remove.
         let seconds = draft.dice.between(20, 60);
         ask(draft, at + 1, maker, format!("EXPIRE {key} {seconds}"));
     }

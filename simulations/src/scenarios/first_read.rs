@@ -1,5 +1,4 @@
-//! Whoever starts is read from as soon as it says that it is ready, when the way to the others is long: what it then
-//! lacks is seen.
+//! Restarted nodes are read as soon as they report ready, with high latency to their peers, to expose missing data.
 
 use super::Scenario;
 use crate::drawing::{Activity, Draft, Workload};
@@ -8,12 +7,12 @@ use crate::plan::Via;
 pub(super) const SCENARIO: Scenario =
     Scenario { name: "first-read", about: "who starts is read from at once", nodes: 4, tell };
 
-/// Who fills a room, and who reads it, one on each node.
+/// The client that fills a room, and the first of the clients that read it, one for each node.
 const LOADER: u32 = 900;
 const READERS: u32 = 950;
-/// Rows that make a snapshot of several chunks.
+/// Enough entries for a snapshot of several chunks.
 const ROWS: u64 = 1_200;
-/// For how long, and how often, a node that starts is read from.
+/// For how long, and how often, a restarted node is read.
 const READ_FOR_MS: u64 = 2_000;
 const READ_EVERY_MS: u64 = 25;
 
@@ -26,7 +25,7 @@ fn tell(draft: &mut Draft) {
         let members: Vec<String> = (0..100).map(|row| format!("r{}", batch * 100 + row)).collect();
         draft.command(1_500 + batch * 50, LOADER, 0, Via::Shared, format!("SADD room:0 {}", members.join(" ")));
     }
-    // Its answers are judged too, of the many rows that would take long.
+    // The reads use a small set, because checking replies for the large one would be slow.
     draft.command(1_400, LOADER, 0, Via::Shared, "SADD room:1 a b c");
     Workload::of(300, &[(Activity::Rows, 3), (Activity::Owned, 1)]).draw(draft);
     for at in draft.moments(12_000, 15_000, 30_000) {

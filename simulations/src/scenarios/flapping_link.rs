@@ -1,4 +1,4 @@
-//! One link breaks and comes back faster than anybody can make up his mind about it.
+//! One link fails and recovers faster than failure detection can settle.
 
 use super::Scenario;
 use crate::drawing::{Draft, Workload};

@@ -1,5 +1,5 @@
-//! More is published than a narrow link can take, in large messages: what waits for a peer is bounded, stays in order,
-//! and what does not fit is dropped.
+//! Large messages are published faster than a slow link can carry them. The peer's queue must stay bounded and ordered,
+//! and drop the excess.
 
 use super::Scenario;
 use crate::drawing::{Activity, Draft, Workload};
@@ -8,11 +8,11 @@ use crate::plan::{Ask, Fault, Via};
 pub(super) const SCENARIO: Scenario =
     Scenario { name: "flood", about: "more is published than a narrow link can take", nodes: 3, tell };
 
-/// The first of the subscribers and of the publishers, one on each node.
+/// The first of the subscribers and of the publishers, one for each node.
 const SUBSCRIBERS: u32 = 900;
 const PUBLISHERS: u32 = 950;
-/// Messages of a flood, and their bytes: together more than a connection and the queue of a link take before anything
-/// waits for the peer.
+/// The number and size of the messages in a flood. Together they exceed the buffers of a connection and its link, so
+/// messages reach the peer's queue.
 const MESSAGES: u64 = 40;
 const BYTES: usize = 160 * 1024;
 

@@ -1,5 +1,5 @@
-//! A filter lets one protocol of a host pass and not the other, in one direction or both, or the host sleeps, while
-//! everybody goes on playing.
+//! A firewall blocks either datagrams or streams of one host, in one direction or both, or the host is paused, while
+//! clients continue.
 
 use super::Scenario;
 use crate::drawing::{Activity, Draft, Workload};

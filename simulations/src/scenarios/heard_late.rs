@@ -1,5 +1,5 @@
-//! Again and again nobody hears one until it is held for Down, and then all hear it again but one: those that are back
-//! with it have just promised themselves to homes among which it is not, and it asks them to let it be one.
+//! A node is repeatedly muted until it is marked Down, and then reaches all its peers except one. Those peers have just
+//! granted leases to a view without it, and it now requests a lease as a home node.
 
 use super::Scenario;
 use super::races::race;
@@ -14,7 +14,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 };
 
 fn tell(draft: &mut Draft) {
-    // What a majority promises holds at all times.
+    // With a majority, the guarantees of atomic commands hold at all times.
     draft.settings.home_requires = HomeRequires::Majority;
     draft.settings.latency_ms = draft.dice.one(&[(1, 10), (20, 60)]);
     Workload::of(1_000, &[(Activity::Rows, 2), (Activity::Owned, 1)]).draw(draft);
@@ -25,10 +25,10 @@ fn tell(draft: &mut Draft) {
         draft.silence(at, until, &[one], others);
         let later = until + draft.dice.between(500, 2_500);
         draft.silence(at, later, &[one], &[late]);
-        // What the late one writes meanwhile the other does not soon know,
+        // Delay the late peer's writes on their way to the muted node.
         let slow = draft.dice.between(100, 900) as u32;
         draft.fault(at, Fault::Delay { from: late, to: one, min_ms: slow, max_ms: slow + 100 });
-        // nor is the late one soon told by the others.
+        // Also delay the other nodes' traffic to the late peer.
         let slow = draft.dice.between(1, 300) as u32;
         for &other in others {
             draft.fault(at, Fault::Delay { from: other, to: late, min_ms: slow / 2, max_ms: slow });

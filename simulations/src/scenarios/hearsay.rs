@@ -1,4 +1,4 @@
-//! Single links break while all nodes are up, and logs are short: much is heard by way of others, in another order, and
+//! Individual links fail while all nodes are up and logs are short, so many writes arrive indirectly, out of order or
 //! in snapshots.
 
 use super::Scenario;
@@ -8,7 +8,7 @@ use crate::plan::{Fault, Via};
 pub(super) const SCENARIO: Scenario =
     Scenario { name: "hearsay", about: "single links break, and much is heard by way of others", nodes: 4, tell };
 
-/// The first of those that write the same at the same moment, one on each node.
+/// The first of the clients that write the same keys concurrently, one for each node.
 const RACERS: u32 = 900;
 
 fn tell(draft: &mut Draft) {

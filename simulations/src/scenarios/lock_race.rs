@@ -1,4 +1,4 @@
-//! Everybody wants the same lock, the same ticket and the same job at the same moment, and homes move meanwhile.
+//! All nodes compete for the same lock, counter or queue element at the same moment, while home nodes fail over.
 
 use super::Scenario;
 use crate::drawing::{Activity, Draft, Workload};
@@ -11,7 +11,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     tell,
 };
 
-/// The first of the racers, one on each node.
+/// The first of the racing clients, one for each node.
 const RACERS: u32 = 900;
 
 fn tell(draft: &mut Draft) {
@@ -20,7 +20,7 @@ fn tell(draft: &mut Draft) {
     }
     Workload::of(400, &[(Activity::Homes, 4), (Activity::Queues, 4), (Activity::Rows, 1)]).draw(draft);
     for (race, at) in draft.moments(5_000, 2_000, 10_000).into_iter().enumerate() {
-        // A lock is free once: whoever gets it keeps it.
+        // Each lock is acquired once and never released.
         let words = |node: usize| match race % 3 {
             0 => (Via::Shared, format!("SET lock:race{race} {}.{race} NX", RACERS + node as u32)),
             1 => (Via::Homed, "INCRBY homed:0 1".to_owned()),

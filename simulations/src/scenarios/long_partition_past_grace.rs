@@ -1,5 +1,5 @@
-//! A part is away for so long that the others give it up, and then it is there again, alive and with what it wrote
-//! meanwhile.
+//! A partition lasts until each side has timed out the other. It then heals, with both sides alive and holding new
+//! writes.
 
 use super::Scenario;
 use crate::drawing::{Activity, Draft, Workload};

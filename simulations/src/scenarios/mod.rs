@@ -1,8 +1,8 @@
-//! Stories by name: each is about one trouble, and tells it differently for each seed.
+//! Named scenarios. Each focuses on one kind of failure, and varies it by seed.
 //!
-//! A scenario makes a plan from a seed, a number of nodes and a length; the plan is all that the worlds get. `storm` is
-//! the one that knows no topic: each seed draws its own mix of everything. What a story says about itself is shown by
-//! `headcount-simulations list`.
+//! A scenario generates a plan from a seed, a number of nodes and a duration, and the worlds receive only that plan.
+//! `storm` has no focus: each seed generates its own mix of everything. `headcount-simulations list` prints each
+//! scenario's description.
 
 mod big_room;
 mod clock_jump;
@@ -35,21 +35,21 @@ use std::time::Duration;
 use crate::drawing::Draft;
 use crate::plan::Plan;
 
-/// A story.
+/// A named plan generator.
 #[derive(Debug, Clone, Copy)]
 pub struct Scenario {
-    /// What it is called by.
+    /// Its name.
     pub name: &'static str,
-    /// What it is about, in a line.
+    /// A one-line description.
     pub about: &'static str,
-    /// How many nodes it has when nobody says.
+    /// The default number of nodes.
     pub nodes: usize,
-    /// Writes the story into a draft.
+    /// Adds the scenario's steps to a builder.
     tell: fn(&mut Draft),
 }
 
 impl Scenario {
-    /// The plan of a seed: so many nodes (2 or more), so long.
+    /// Generates the plan for a seed, with `nodes` nodes (at least 2) and a fault phase of length `storm`.
     pub fn plan(&self, seed: u64, nodes: usize, storm: Duration) -> Plan {
         let mut draft = Draft::new(self.name, seed, nodes.max(2), storm);
         (self.tell)(&mut draft);
@@ -57,7 +57,7 @@ impl Scenario {
     }
 }
 
-/// All of them, `storm` first.
+/// All scenarios, with `storm` first.
 pub const ALL: [Scenario; 24] = [
     storm::SCENARIO,
     split_brain::SCENARIO,
@@ -85,12 +85,12 @@ pub const ALL: [Scenario; 24] = [
     popped_twice::SCENARIO,
 ];
 
-/// The one of this name.
+/// Finds a scenario by name.
 pub fn by_name(name: &str) -> Option<&'static Scenario> {
     ALL.iter().find(|scenario| scenario.name == name)
 }
 
-/// The one that a seed of a swarm plays when nobody says which: every other is a storm, the rest take turns.
+/// The default scenario of a seed in a swarm. Even seeds run `storm`, and odd seeds cycle through the others.
 pub fn of_seed(seed: u64) -> &'static Scenario {
     if seed.is_multiple_of(2) { &ALL[0] } else { &ALL[1 + (seed / 2) as usize % (ALL.len() - 1)] }
 }
@@ -105,7 +105,7 @@ mod tests {
     const MINUTES: Duration = Duration::from_mins(5);
 
     #[test]
-    fn every_story_can_be_played() {
+    fn every_scenario_generates_valid_plans() {
         for scenario in &ALL {
             for (seeds, storm) in [(20, MINUTES), (100, Duration::from_secs(1)), (20, Duration::from_mins(1))] {
                 for seed in 0..seeds {
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_tells_a_story_always_in_the_same_way_and_another_seed_in_another() {
+    fn a_plan_is_determined_by_its_seed() {
         for scenario in &ALL {
             let plan = |seed| scenario.plan(seed, scenario.nodes, MINUTES);
             assert_eq!(plan(1), plan(1), "{}", scenario.name);
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn every_story_has_its_turns_in_a_swarm() {
+    fn a_swarm_runs_every_scenario() {
         let told: BTreeSet<&str> = (0..2 * ALL.len() as u64).map(|seed| of_seed(seed).name).collect();
         assert_eq!(told, ALL.iter().map(|scenario| scenario.name).collect());
     }

@@ -1,4 +1,4 @@
-//! Some are not heard though they hear: what asymmetric routes and full queues of switches do.
+//! Some nodes can receive but not send, as happens with asymmetric routes or full switch queues.
 
 use super::Scenario;
 use crate::drawing::{Draft, Workload};

@@ -1,5 +1,5 @@
-//! Nodes leave in order just after they were given more than their links carry at once, while elements are on their way
-//! to them, and nothing else is wrong.
+//! Nodes leave gracefully with a backlog of writes to replicate, while popped elements are in flight to them. There are
+//! no other faults.
 
 use super::Scenario;
 use crate::drawing::{Activity, Draft, Workload};
@@ -8,13 +8,13 @@ use crate::plan::Via;
 pub(super) const SCENARIO: Scenario =
     Scenario { name: "parting", about: "nodes leave with much to tell", nodes: 3, tell };
 
-/// Those who write much, one on each node.
+/// The first of the clients that write large values, one for each node.
 const WRITERS: u32 = 900;
-/// The first of those who pop last,
+/// The first of the clients that pop just before the leave.
 const POPPERS: u32 = 950;
-/// so many on each node.
+/// The number of those clients on each node.
 const POPS: u32 = 6;
-/// Values that are more than waits for a link.
+/// The number of values, which together exceed a link's buffer.
 const VALUES: u64 = 24;
 const VALUE_BYTES: usize = 256 * 1024;
 
@@ -25,7 +25,7 @@ fn tell(draft: &mut Draft) {
     for (number, at) in draft.moments(15_000, 25_000, 60_000).into_iter().enumerate() {
         let node = draft.dice.index(draft.nodes);
         let until = at + draft.dice.between(12_000, 20_000);
-        // Once, so that a plan stays small.
+        // Only once, to keep the plan small.
         if number == 0 {
             for count in 0..VALUES {
                 let words = format!("SET big:{count} {value}");
@@ -37,7 +37,7 @@ fn tell(draft: &mut Draft) {
     }
 }
 
-/// Asks for elements that are there, so late that some come when who asked has gone.
+/// Pops existing elements so late that some replies arrive after the caller's node has left.
 fn pop_last(draft: &mut Draft, number: usize, at: u64, node: usize) {
     let other = (node + 1) % draft.nodes;
     let client = |node: usize, pop: u32| POPPERS + node as u32 * POPS + pop;

@@ -1,5 +1,5 @@
-//! Again and again nobody hears the home of a queue while all pop, so that the next home pops the same elements for
-//! others; most callers do not wait for long. Then all hear it again, but the next home later than the others.
+//! A queue's home node is repeatedly muted while all nodes pop, so the next home node pops the same elements for other
+//! callers. Most callers cancel early. The old home then becomes reachable again, by the next home last.
 
 use headcount_cluster::{NodeId, ring};
 
@@ -15,12 +15,12 @@ pub(super) const SCENARIO: Scenario = Scenario {
     tell,
 };
 
-/// The first of those that pop, so many on each node, so that some still wait when others ask.
+/// The first of the popping clients. Each node has many, so that new pops start while others are pending.
 const POPPERS: usize = 2_000;
 const POPPERS_OF_NODE: usize = 60;
 
 fn tell(draft: &mut Draft) {
-    // What a majority promises holds at all times.
+    // With a majority, the guarantees of atomic commands hold at all times.
     draft.settings.home_requires = HomeRequires::Majority;
     draft.settings.latency_ms = draft.dice.one(&[(1, 10), (20, 60)]);
     Workload::of(2_000, &[(Activity::Rows, 1)]).draw(draft);
@@ -33,15 +33,15 @@ fn tell(draft: &mut Draft) {
         let client = (POPPERS + POPPERS_OF_NODE * next) as u32;
         draft.command(at - 1_500, client, next, Via::Shared, format!("RPUSH {queue} {turn}.a {turn}.b {turn}.c"));
 
-        // Either callers wait, and hear two homes when the next one has just begun to serve, or they have given up by
-        // then.
+        // Callers either wait, and get replies from both home nodes just after the next one takes over, or have
+        // cancelled by then.
         let are_patient = draft.dice.percent(50);
         let until = at + if are_patient { draft.dice.between(3_100, 4_300) } else { draft.dice.between(4_000, 6_500) };
         let later = until + draft.dice.between(800, 2_000);
         draft.silence(at, until, &[home], others);
         draft.silence(at, later, &[home], &[next]);
-        // What the next one pops for the patient is confirmed late. Of the impatient what the first one popped arrives
-        // while it is still held for Down, and the next one hears of it late.
+        // If callers wait, the next home's pops are confirmed late. Otherwise the old home's pops arrive while it is
+        // still marked Down, and reach the next home late.
         let (slow, slow_back) = if are_patient { (500, 300) } else { (30, 350) };
         let (slow, slow_back) = (draft.dice.between(10, slow) as u32, draft.dice.between(10, slow_back) as u32);
         let (min_ms, max_ms) = draft.settings.latency_ms;
@@ -60,21 +60,21 @@ fn tell(draft: &mut Draft) {
             draft.restart(dies, starts, next);
         }
 
-        // At the one that nobody hears,
+        // Pop at the muted home node.
         let patience_ms = if are_patient { 60_000 } else { 3_000 };
         pop(draft, &mut poppers, &queue, (at - 400, at + 600), patience_ms);
-        // at the next,
+        // Pop at the next home node.
         if draft.dice.percent(30) {
             pop(draft, &mut poppers, &queue, (at + 3_000, until), 4_000);
         }
-        // and when that one is to give way.
+        // Pop while the next home node hands the key back.
         pop(draft, &mut poppers, &queue, (until, until + 700), 4_000);
     }
-    // So that homes serve already when an element is wanted.
+    // Keep home nodes active, so that they already hold a lease when a pop arrives.
     race(draft);
 }
 
-/// On some nodes somebody wants an element, and does not wait for longer than that.
+/// Pops an element from some nodes. Each client cancels within the given timeout.
 fn pop(draft: &mut Draft, poppers: &mut [usize], queue: &str, (from, to): (u64, u64), patience_ms: u64) {
     for (node, last) in poppers.iter_mut().enumerate() {
         if draft.dice.percent(40) {
@@ -89,7 +89,7 @@ fn pop(draft: &mut Draft, poppers: &mut [usize], queue: &str, (from, to): (u64, 
     }
 }
 
-/// A queue whose home is this node, and the next one without it that one.
+/// Finds a queue whose home node is `home`, and would be `next` without it.
 fn queue_of(home: usize, next: usize, nodes: usize) -> String {
     let names: Vec<NodeId> = (0..nodes).filter_map(|node| NodeId::new(format!("n{node}")).ok()).collect();
     let is_home = |queue: &str, node: usize, without: Option<usize>| {
@@ -98,5 +98,5 @@ fn queue_of(home: usize, next: usize, nodes: usize) -> String {
     };
     let queues = (0_u32..).map(|number| format!("queue:{number}"));
     let mut of_both = queues.filter(|queue| is_home(queue, home, None) && is_home(queue, next, Some(home)));
-    of_both.next().expect("a ring gives every node some keys")
+    of_both.next().expect("every node is the home of some keys")
 }

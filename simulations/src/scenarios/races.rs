@@ -1,15 +1,15 @@
-//! Clients on all nodes that want the same at the same moment: what two homes of a key would both give.
+//! Concurrent requests from all nodes for the same locks and counters, which expose a key that has two home nodes.
 
 use crate::drawing::Draft;
 use crate::plan::Via;
 
-/// Counters, of which each node is the home of some.
+/// The number of counters. Several are used to spread them over the home nodes.
 const COUNTERS: u64 = 4;
-/// The first of those that race, so many on each node, so that some still ask when others wait for their answers.
+/// The first of the racing clients. Each node has many, so that new requests start while others are pending.
 const RACERS: u64 = 900;
 const RACERS_OF_NODE: u64 = 40;
 
-/// Races for locks and tickets, to the storm's end.
+/// Adds races for locks and counters until the end of the fault phase.
 pub(super) fn race(draft: &mut Draft) {
     for (race, at) in draft.moments(5_000, 150, 500).into_iter().enumerate() {
         let (turn, counter) = (race as u64 % RACERS_OF_NODE, race as u64 % COUNTERS);
@@ -19,7 +19,7 @@ pub(super) fn race(draft: &mut Draft) {
             if race % 3 == 0 {
                 draft.command(at, client, node, Via::Homed, format!("INCRBY homed:{counter} 1"));
             } else {
-                // A lock is free once: whoever gets it keeps it.
+                // Each lock is acquired once and never released.
                 draft.command(at, client, node, Via::Shared, format!("SET lock:race{race} {client}.{race} NX"));
             }
         }

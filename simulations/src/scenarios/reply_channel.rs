@@ -1,5 +1,5 @@
-//! Subscribe to a channel of one's own, ask, and have the answer from a third node: the pattern that every remote call
-//! over topics is.
+//! Request and reply over pub/sub: a client subscribes to a reply topic and publishes a request, and a third node
+//! replies.
 
 use super::Scenario;
 use crate::drawing::Draft;
@@ -8,10 +8,10 @@ use crate::plan::{Ask, Fault, Via};
 pub(super) const SCENARIO: Scenario =
     Scenario { name: "reply-channel", about: "subscribe, ask, and a third node answers", nodes: 3, tell };
 
-/// The first of those that take requests, and of those that answer; one of each on each node.
+/// The first of the clients that receive requests, and of those that reply. Each node has one of each.
 const WORKERS: u32 = 100;
 const REPLIERS: u32 = 200;
-/// After which a subscription is usually confirmed; a client that still waits for it does not ask.
+/// The time after which a subscription is usually confirmed. A client that is still waiting skips its request.
 const SUBSCRIBED_MS: u64 = 100;
 
 fn tell(draft: &mut Draft) {
@@ -20,13 +20,13 @@ fn tell(draft: &mut Draft) {
     }
     let mut slow = draft.dice.fork(4);
     if slow.percent(60) {
-        // What one says to another goes the long way all the time, while a third answers both at once: a request
-        // overtakes the word of who wants its answer.
+        // Keep one link slow while a third node is fast to both ends, so that a request overtakes the subscription to
+        // its reply topic.
         let from = slow.index(draft.nodes);
         let to = (from + slow.between(1, draft.nodes as u64 - 1) as usize) % draft.nodes;
         draft.fault(1_000, Fault::Delay { from, to, min_ms: 300, max_ms: 450 });
     }
-    // The same for all calls, so that who answers does so in the order of the calls.
+    // Use one duration for all calls, so that replies are sent in the order of the calls.
     let takes_ms = draft.dice.between(10, 300);
     for (call, at) in draft.moments(3_000, 50, 1_500).into_iter().enumerate() {
         let (asker, replier) = (call % draft.nodes, draft.dice.index(draft.nodes));

@@ -1,5 +1,5 @@
-//! All nodes are replaced one after the other while clients go on: what every release does. Some clients are at the
-//! same places under several owners.
+//! All nodes are replaced one at a time while clients continue, as in every release. Some set members have several
+//! owners.
 
 use super::Scenario;
 use crate::drawing::{Draft, Workload};
@@ -8,7 +8,7 @@ use crate::plan::{Ask, Via};
 pub(super) const SCENARIO: Scenario =
     Scenario { name: "rolling-deploy", about: "all nodes are restarted, one after the other", nodes: 5, tell };
 
-/// The first of those who share places, two on each node.
+/// The first of the clients that add the same members, two for each node.
 const GUESTS: u32 = 900;
 
 fn tell(draft: &mut Draft) {
@@ -18,7 +18,7 @@ fn tell(draft: &mut Draft) {
     while at < draft.storm_ms {
         let (pace, down) = (draft.dice.spread(1_000, 20_000), draft.dice.spread(100, 10_000));
         for node in draft.dice.shuffled(draft.nodes) {
-            // Not every process is given the time to say goodbye.
+            // Not every process gets the time to leave gracefully.
             if draft.dice.percent(80) {
                 draft.redeploy(at, at + down, node);
             } else {
@@ -30,7 +30,8 @@ fn tell(draft: &mut Draft) {
     }
 }
 
-/// Nodes and sessions add the same members, and end. By dice of their own: what else a seed draws stays.
+/// Makes nodes and sessions add the same members, and ends sessions. It uses a separate generator, so it does not
+/// affect the rest of a seed's plan.
 fn share_places(draft: &mut Draft) {
     let mut dice = draft.dice.fork(3);
     let mut at = 5_000;

@@ -1,4 +1,4 @@
-//! Some do not read what they subscribed to, and some links are slower than what is published.
+//! Some subscribers stop reading, and some links are slower than the publishing rate.
 
 use super::Scenario;
 use crate::drawing::{Activity, Draft, Workload};
@@ -7,7 +7,7 @@ use crate::plan::{Ask, Fault, Via};
 pub(super) const SCENARIO: Scenario =
     Scenario { name: "slow-subscriber", about: "some do not read, and some links are too narrow", nodes: 3, tell };
 
-/// The first of the subscribers and of the publishers, one on each node.
+/// The first of the subscribers and of the publishers, one for each node.
 const SUBSCRIBERS: u32 = 900;
 const PUBLISHERS: u32 = 950;
 

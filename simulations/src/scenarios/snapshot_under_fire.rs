@@ -1,4 +1,4 @@
-//! Logs are so short that whoever missed something loads a snapshot, while everybody writes and connections break.
+//! Logs are so short that a node that misses writes must load a snapshot, while all nodes write and connections break.
 
 use super::Scenario;
 use crate::drawing::{Activity, Draft, Workload};
@@ -11,7 +11,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     tell,
 };
 
-/// Rows that make a snapshot of several chunks.
+/// Enough entries for a snapshot of several chunks.
 const ROWS: u64 = 2_000;
 const LOADER: u32 = 900;
 

@@ -1,4 +1,4 @@
-//! The nodes fall into two parts that both go on writing, and meet again; again and again.
+//! The cluster is repeatedly partitioned into two sides that both keep writing, and then heals.
 
 use super::Scenario;
 use crate::drawing::{Activity, Draft, Workload};

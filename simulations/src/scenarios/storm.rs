@@ -1,4 +1,4 @@
-//! Everything at random: each seed has its own kinds of trouble, its own strengths, its own clients and settings.
+//! Everything is random: each seed has its own fault classes, severities, workload and settings.
 
 use super::Scenario;
 use crate::drawing::{Draft, Weather, Workload};
@@ -14,11 +14,11 @@ fn tell(draft: &mut Draft) {
     if dice.percent(30) {
         settings.home_requires = HomeRequires::Majority;
     }
-    // Small caps: snapshots instead of repairs, gaps, refusals.
+    // Low limits cause snapshots instead of log repair, gaps and rejected requests.
     if dice.percent(35) {
         settings.oplog_bytes = dice.spread(1_024, 16_384) as usize;
     }
-    // In a short storm few subscribers do not read for long.
+    // In a short run, few subscribers stop reading for long, so small queues are needed more often.
     let is_short = draft.storm_ms < 300_000;
     if dice.percent(if is_short { 60 } else { 25 }) {
         settings.subscriber_queue = dice.spread(2, 64) as usize;
@@ -26,7 +26,8 @@ fn tell(draft: &mut Draft) {
     if dice.percent(25) {
         settings.peer_queue_bytes = dice.spread(1_024, 16_384) as usize;
     }
-    // So few that those who ask at the same time meet them. By dice of their own: what else a seed draws stays.
+    // Limits so low that concurrent requests reach them. They use a separate generator, so they do not affect the rest
+    // of a seed's plan.
     let mut caps = dice.fork(2);
     if caps.percent(35) {
         settings.max_subscriptions = caps.between(1, 3) as usize;
@@ -47,12 +48,12 @@ fn tell(draft: &mut Draft) {
     }
 }
 
-/// The least that a node takes as a cap, in bytes.
+/// The lowest memory limit that a node accepts, in bytes.
 const LEAST_MEMORY: usize = 1024 * 1024;
-/// Those who fill it, one on each node.
+/// The first of the clients that fill the memory, one for each node.
 const HOARDERS: u32 = 900;
 
-/// Fills the memory, and empties it sometimes.
+/// Fills the memory, and occasionally frees some.
 fn hoard(draft: &mut Draft) {
     let value = "x".repeat(16 * 1024);
     let longest_gap_ms = (draft.storm_ms / 150).clamp(300, 2_000);

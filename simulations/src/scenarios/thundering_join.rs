@@ -1,5 +1,5 @@
-//! One node has everything, and all the others start at the same moment: what was given must not be given again by
-//! those that have not found it yet.
+//! One node has all the data, and all others start at once. A lock that is already held must not be granted again by
+//! nodes that have not yet found that node.
 
 use super::Scenario;
 use crate::drawing::{Draft, Workload};
@@ -8,7 +8,7 @@ use crate::plan::{Fault, Via};
 pub(super) const SCENARIO: Scenario =
     Scenario { name: "thundering-join", about: "all but one start at the same moment", nodes: 8, tell };
 
-/// The first of those that want what was given, one on each node.
+/// The first of the clients that request the held lock, one for each node.
 const RACERS: u32 = 900;
 
 fn tell(draft: &mut Draft) {

@@ -1,8 +1,8 @@
-//! What must happen sometimes: a swarm in which it never does tests less than it says.
+//! Coverage ("sometimes") assertions: events that must occur in at least one run of a swarm.
 //!
-//! A checker finds nothing in a history in which nothing happens. So each history is asked what occurred in it, and a
-//! swarm that is large enough fails when something of this never did: a kind of fault that drew no blood, a snapshot
-//! that nobody loaded.
+//! Checkers pass trivially on a history in which nothing happens. The events in each history are therefore counted, and
+//! a large enough swarm fails if one never occurs, for example if a kind of fault never took effect or no snapshot was
+//! loaded.
 
 mod partitions;
 
@@ -15,82 +15,82 @@ use self::partitions::Partition;
 use crate::history::{Asked, End, Heard, History, Process, Seen, Shown};
 use crate::plan::{Ask, FaultKind, Via};
 
-/// Something that occurs.
+/// An event that is counted for coverage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Occurrence {
-    /// A fault of this kind did something.
+    /// A fault of this kind took effect.
     Fault(FaultKind),
-    /// One node and all others did not hear each other.
+    /// One node was partitioned from all others.
     OneCutOff,
-    /// The nodes were in two halves that did not hear each other.
+    /// The cluster was partitioned into halves.
     Halved,
-    /// Some were heard by others whom they did not hear.
+    /// There was a one-way partition.
     OneWay,
-    /// A process started where one had died, while the nodes were in two parts.
+    /// A node restarted during a partition.
     StartedInParts,
     /// Every node died or left and started again.
     AllRestarted,
-    /// A process died, and none followed it.
+    /// A node died and was never restarted.
     DiedForEver,
-    /// A subscriber did not read.
+    /// A subscriber stopped reading.
     Dawdled,
-    /// A node was held for Down, so its rows were hidden.
+    /// A node was marked Down, so its ephemeral entries were hidden.
     Hidden,
     /// A node served operations that a peer had missed.
     Repaired,
     /// A node loaded a snapshot.
     SnapshotLoaded,
-    /// A node that was given up came back under a new incarnation.
+    /// A node that had timed out returned under a new incarnation.
     Reincarnated,
-    /// A call to a home took so long that it must have been repeated or gone to another home.
+    /// An atomic command took so long that it must have been retried or failed over to another home node.
     HomedCallRetried,
-    /// A call to a home was refused, to be tried again.
+    /// An atomic command was rejected with `TRYAGAIN`.
     TriedAgain,
-    /// Two `SET NX` of one key, one of which was refused.
+    /// A `SET NX` failed because the key existed.
     LockRefused,
     /// A blocked pop got an element.
     BlockedPopServed,
-    /// A wait was given up.
+    /// A client cancelled a pending request.
     GivenUp,
-    /// A subscriber heard of a gap.
+    /// A subscriber received a gap.
     GapHeard,
-    /// Messages were dropped because somebody was slow.
+    /// Messages were dropped because a subscriber or peer was slow.
     MessagesDropped,
-    /// A key had rows of two types.
+    /// A key had entries of two types.
     TypeConflict,
     /// A command found the wrong type.
     WrongType,
     /// A key expired.
     Expired,
-    /// A write was refused for want of memory.
+    /// A write was rejected by the memory limit.
     OutOfMemory,
-    /// More was open at a time than a node takes.
+    /// A node's limit on subscriptions, atomic commands or blocked pops was reached.
     CapMet,
     /// A write was not confirmed in time.
     NotConfirmed,
     /// A session ended.
     SessionEnded,
-    /// A stamp was from too far ahead.
+    /// A timestamp was too far in the future.
     ClockAhead,
-    /// A process died with questions open.
+    /// A process died with requests pending.
     DiedWhileAsked,
-    /// A compare-and-set replaced what it expected.
+    /// A compare-and-set succeeded.
     Exchanged,
-    /// A compare-and-set found something else.
+    /// A compare-and-set found an unexpected value.
     ExchangeRefused,
-    /// A lock with a life was taken.
+    /// A lock with a TTL was acquired.
     LockTaken,
-    /// Somebody was told of changes.
+    /// A watcher received changes.
     Watched,
-    /// Somebody who is told of changes was told that some are missing. Too seldom to be demanded of any swarm.
+    /// A watcher received a gap. This is too rare to be required of a swarm.
     WatchGap,
-    /// Somebody is present under a topic.
+    /// A client was tracked in a topic.
     Tracked,
-    /// A message came by a pattern.
+    /// A message was delivered through a pattern subscription.
     PatternHeard,
 }
 
-/// What any swarm must see, faults of all kinds apart.
+/// The events that every swarm must cover, in addition to all kinds of fault.
 const EVENTS: [Occurrence; 33] = [
     Occurrence::OneCutOff,
     Occurrence::Halved,
@@ -127,12 +127,12 @@ const EVENTS: [Occurrence; 33] = [
     Occurrence::PatternHeard,
 ];
 
-/// All that there is.
+/// All events that a swarm must cover.
 pub fn all() -> BTreeSet<Occurrence> {
     FaultKind::ALL.into_iter().map(Occurrence::Fault).chain(EVENTS).collect()
 }
 
-/// How often each occurred in a history. Those that did not are not there.
+/// Counts the events in a history. Events that did not occur are omitted.
 pub fn in_history(history: &History) -> BTreeMap<Occurrence, u64> {
     let mut counts: BTreeMap<Occurrence, u64> = BTreeMap::new();
     for (kind, count) in &history.occurred {
@@ -180,7 +180,7 @@ pub fn in_history(history: &History) -> BTreeMap<Occurrence, u64> {
     counts
 }
 
-/// Processes that started during the storm where another had died or left.
+/// The processes that started during the fault phase on a node whose previous process had died or left.
 fn restarts(history: &History) -> impl Iterator<Item = &Process> {
     let has_ended = |process: &Process, by: u64| {
         process.until.is_some_and(|(at, end)| at <= by && matches!(end, End::Died | End::Left))
@@ -209,7 +209,7 @@ fn is_down(state: MemberState) -> bool {
     matches!(state, MemberState::Down)
 }
 
-/// What was asked of a process that died before it answered.
+/// Counts the requests whose process died before replying.
 fn died_while_asked(history: &History) -> u64 {
     let died =
         |process: &Process| process.until.filter(|(_, end)| *end == End::Died).map(|(at, _)| (process.origin, at));
@@ -221,7 +221,7 @@ fn died_while_asked(history: &History) -> u64 {
     history.asked.iter().filter(open).count() as u64
 }
 
-/// A call to a home that took longer than this, and was answered all the same, did not go as it should.
+/// An atomic command that succeeds after more than this time is assumed to have been retried.
 const LONG_CALL_MS: u64 = 1_000;
 
 fn of_asked(asked: &Asked) -> Vec<Occurrence> {
@@ -267,8 +267,8 @@ fn of_asked(asked: &Asked) -> Vec<Occurrence> {
     occurred
 }
 
-/// Keys under `once:` are only ever set with a deadline: who finds nothing where the same node had something finds an
-/// expiry.
+/// Counts expired keys. Keys under `once:` are only ever set with a TTL, so one that disappears from a node has
+/// expired.
 fn at_some_time_expired(history: &History, counts: &mut BTreeMap<Occurrence, u64>) {
     let mut held: BTreeSet<(Origin, &str)> = BTreeSet::new();
     for asked in &history.asked {

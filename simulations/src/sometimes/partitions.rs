@@ -1,20 +1,19 @@
-//! Which partitions a plan has, and from when until when.
+//! Finds the partitions in a plan, and their durations.
 //!
-//! Read off the plan's cuts and mends alone: whether somebody wanted to speak across them is counted elsewhere. Several
-//! cuts at once are one partition, whatever they were drawn as; what is cut between two nodes that hear each other
-//! through a third parts nobody.
+//! They are derived only from the plan's cuts and repairs; affected traffic is counted elsewhere. Simultaneous cuts
+//! form one partition, however they were generated. A cut between two nodes that are still connected through a third is
+//! not a partition.
 
 use std::collections::BTreeSet;
 
 use crate::plan::{Fault, Plan};
 
-/// A time in which some do not hear others.
+/// A period during which some nodes cannot reach others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Partition {
     /// How many nodes are on the smaller side.
     pub(super) smaller: usize,
-    /// Whether one side is heard by the other and does not hear it, or nodes otherwise do not hear whom they are heard
-    /// by.
+    /// Whether any link is cut in only one direction.
     pub(super) is_one_way: bool,
     pub(super) from_ms: u64,
     pub(super) until_ms: u64,
@@ -50,8 +49,8 @@ pub(super) fn of(plan: &Plan) -> Vec<Partition> {
     partitions
 }
 
-/// How many are on the smaller side, and whether one hears the other; `None` when all hear all, directly or through
-/// others.
+/// Returns the size of the smaller side and whether any cut is one-way, or `None` if all nodes are connected, directly
+/// or indirectly.
 fn parted(cuts: &BTreeSet<(usize, usize)>, nodes: usize) -> Option<(usize, bool)> {
     let mut side = BTreeSet::from([0]);
     let mut next = vec![0];
@@ -80,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn who_hears_nobody_and_is_heard_by_nobody_is_cut_off_from_the_first_cut_to_the_first_mend() {
+    fn a_node_is_isolated_from_the_first_cut_to_the_first_repair() {
         let cut = |from, to| (10, Fault::Cut { from, to });
         let plan = plan(&[cut(0, 1), cut(0, 2), cut(1, 0), cut(2, 0), (50, Fault::Mend { from: 0, to: 1 })]);
         let whole = Partition { smaller: 1, is_one_way: false, from_ms: 10, until_ms: 50 };
@@ -89,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_between_two_whom_a_third_hears_parts_nobody() {
+    fn a_cut_between_indirectly_connected_nodes_is_not_a_partition() {
         let plan = plan(&[(10, Fault::Cut { from: 0, to: 1 }), (10, Fault::Cut { from: 1, to: 0 })]);
         assert_eq!(of(&plan), []);
     }
