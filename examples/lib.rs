@@ -1,15 +1,16 @@
-//! Small stories, each a game developer's question, told with headcount.
+//! Small examples, each of which solves one game server problem with headcount.
 //!
-//! - `arena`: matchmaking, and a match that goes on when its server dies
+//! - `arena`: matchmaking, and a match that survives a server crash
 //! - `chat`: a Socket.IO server in Rust, on several machines
 //! - `game`: players on three servers, one of which may die
 //! - `hello`: two nodes share a set and a topic
-//! - `lobby`: who is online, on which node, and what becomes of them when a node dies
-//! - `seats`: a server of one's own, tested against crashes and partitions; it needs `--features simulations`
-//! - `who_is_here`: who joins and leaves a room, as every node hears of it
+//! - `lobby`: who is online on each node, and what happens when a node crashes
+//! - `seats`: testing your own server against crashes and partitions; it needs `--features simulations`
+//! - `who_is_here`: tracking who joins and leaves a room, across nodes
 //!
-//! Run one with `cargo run -p headcount-examples --example hello`. Each ends by itself, and fails when it did not show
-//! what it tells; only arena, chat and game go on until Ctrl-C, and the script `play` in their folders plays them.
+//! Run one with `cargo run -p headcount-examples --example hello`. Most exit by themselves, and fail if their
+//! assertions do not hold. Arena, chat and game run until Ctrl-C; the `play` script in each of their folders tests
+//! them.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
@@ -17,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use headcount::Error;
 
-/// The Rust of the README and of the manual, run as tests. Some of it needs these features.
+/// The Rust code in the README and the manual, run as doctests. Some of it needs these features.
 #[cfg(all(doctest, feature = "redis", feature = "simulations"))]
 mod manual {
     macro_rules! pages {
@@ -43,20 +44,20 @@ mod manual {
     }
 }
 
-/// How long something that must come true may take.
+/// The longest wait for a condition.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Asks again and again until the answer is yes; returns how long that took.
+/// Polls a condition until it is true, and returns how long that took.
 ///
 /// # Errors
-/// Those of the question.
+/// Returns any error from the condition.
 ///
 /// # Panics
-/// When it takes longer than half a minute.
+/// If the condition is still false after 30 seconds.
 pub async fn until(what: &str, yes: impl AsyncFn() -> Result<bool, Error>) -> Result<Duration, Error> {
     let asked = Instant::now();
     while !yes().await? {
-        assert!(asked.elapsed() < PATIENCE, "waited {PATIENCE:?} and still not: {what}");
+        assert!(asked.elapsed() < PATIENCE, "timed out after {PATIENCE:?} waiting until {what}");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     Ok(asked.elapsed())

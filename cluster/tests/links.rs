@@ -1,6 +1,6 @@
-//! Frames between nodes, and what strangers send, on real sockets.
+//! Links between nodes, and invalid input on the cluster port, over real sockets.
 
-// clippy knows test functions, but not that everything in this file is one.
+// Clippy exempts test functions, but not their helpers.
 #![allow(clippy::unwrap_used)]
 
 mod node;
@@ -53,7 +53,7 @@ fn frames_arrive_in_order_in_each_class_and_both_ways() {
 }
 
 #[test]
-fn the_largest_frame_arrives_whole_and_a_larger_one_is_given_back() {
+fn the_largest_frame_arrives_whole_and_a_larger_one_is_rejected() {
     run(async {
         let (a, to_b, mut b, _to_a) = pair().await;
         let max = 4 << 20;
@@ -70,12 +70,12 @@ fn the_largest_frame_arrives_whole_and_a_larger_one_is_given_back() {
 }
 
 #[test]
-fn a_peer_that_does_not_read_fills_the_outbox_and_announces_when_it_does_again() {
+fn a_stalled_peer_fills_the_outbox_and_writability_is_reported_later() {
     run(async {
         let (mut a, to_b, mut b, _to_a) = pair().await;
         let payload = Bytes::from(vec![1; 100_000]);
         let mut sent = 0;
-        // Nobody takes b's events: its channel fills, its reader waits, TCP stops, and a's outbox fills.
+        // Nothing reads b's events, so its channel fills, its reader blocks, TCP stalls and a's outbox fills.
         let full = timeout(DEADLINE, async {
             loop {
                 match to_b.try_send(Class::Stream, payload.clone()) {
@@ -97,11 +97,11 @@ fn a_peer_that_does_not_read_fills_the_outbox_and_announces_when_it_does_again()
 }
 
 #[test]
-fn an_idle_link_lives_and_a_stopped_one_takes_nothing() {
+fn an_idle_link_stays_up_and_a_closed_one_rejects_frames() {
     run(async {
         let (mut a, to_b, b, _to_a) = pair().await;
         let before = a.cluster.stats().frames_in;
-        eventually("heartbeats come", || a.cluster.stats().frames_in > before + 20).await;
+        eventually("heartbeats arrive", || a.cluster.stats().frames_in > before + 20).await;
         assert_eq!(a.cluster.stats().links_lost, 0);
         drop(b);
         a.until("the end of the link", |event| matches!(event, ClusterEvent::LinkDown { .. }).then_some(())).await;
@@ -153,7 +153,7 @@ fn a_flood_of_silent_connections_is_bounded() {
     });
 }
 
-/// What a peer made by hand says first, as `z`.
+/// The handshake of a fake peer named `z`.
 fn hello(intent: Intent, notice: Option<Notice>) -> Hello {
     Hello {
         cluster: "headcount".into(),
@@ -169,7 +169,7 @@ fn hello(intent: Intent, notice: Option<Notice>) -> Hello {
     }
 }
 
-/// A peer made by hand: it shakes hands as `z` and then writes what it likes.
+/// Completes a handshake as `z`, and returns the connection so that the test can write raw bytes.
 async fn impostor(to: &Node) -> TcpStream {
     let mut stream = TcpStream::connect(to.addr()).await.unwrap();
     stream.write_all(&encode(&hello(Intent::Link, None))).await.unwrap();
@@ -182,7 +182,7 @@ async fn impostor(to: &Node) -> TcpStream {
 }
 
 #[test]
-fn a_frame_over_the_cap_or_without_meaning_closes_the_link_with_a_reason_and_a_count() {
+fn an_oversized_or_invalid_frame_closes_the_link_and_is_counted() {
     run(async {
         let mut a = Node::start("a", &[]).await;
         let over = frame::header(Class::Stream, 4 << 20);
@@ -208,8 +208,8 @@ fn a_frame_over_the_cap_or_without_meaning_closes_the_link_with_a_reason_and_a_c
     });
 }
 
-/// A peer that has heard the goodbye rightly tells the node that it is Gone. Under a new incarnation it would come
-/// back, and end without a goodbye.
+/// A peer that has received the leave message correctly notifies the node that it is Gone. With a new incarnation the
+/// node would rejoin, and then stop without leaving gracefully.
 #[test]
 fn a_node_that_leaves_takes_no_new_incarnation() {
     run(async {
@@ -240,7 +240,7 @@ fn a_node_that_leaves_takes_no_new_incarnation() {
 }
 
 #[test]
-fn a_link_on_which_nothing_comes_is_closed_and_a_second_one_replaces_the_first() {
+fn a_silent_link_is_closed_and_a_second_link_replaces_the_first() {
     run(async {
         let mut a = Node::start("a", &[]).await;
         let first = impostor(&a).await;
@@ -260,7 +260,7 @@ fn a_link_on_which_nothing_comes_is_closed_and_a_second_one_replaces_the_first()
 }
 
 #[test]
-fn a_configuration_that_cannot_work_is_refused_before_a_socket_opens() {
+fn an_invalid_configuration_is_rejected_before_a_socket_opens() {
     run(async {
         let mut config = config("a", &[]);
         config.advertise = "0.0.0.0:7946".parse().unwrap();
@@ -270,7 +270,7 @@ fn a_configuration_that_cannot_work_is_refused_before_a_socket_opens() {
 }
 
 #[test]
-fn a_link_closed_from_above_is_told_as_down() {
+fn a_link_closed_by_its_user_is_reported_as_down() {
     run(async {
         let (mut a, to_b, b, _to_a) = pair().await;
         to_b.close("the layer above did not understand");
@@ -285,16 +285,16 @@ fn a_link_closed_from_above_is_told_as_down() {
 }
 
 #[test]
-fn an_outbox_whose_room_was_asked_for_announces_room() {
+fn a_failed_has_room_check_triggers_a_writable_event() {
     run(async {
         let (mut a, to_b, mut b, _to_a) = pair().await;
-        // As the actor does: ask, then send.
+        // Check for room and then send, as the presence actor does.
         let full = timeout(DEADLINE, async {
             loop {
                 while to_b.has_room(Class::Stream) {
                     to_b.try_send(Class::Stream, Bytes::from(vec![0; 64 << 10])).unwrap();
                 }
-                // The sockets' own buffers take some of it first.
+                // The socket buffers absorb some of the data first.
                 tokio::time::sleep(Duration::from_millis(20)).await;
                 if !to_b.has_room(Class::Stream) {
                     return;
@@ -311,6 +311,6 @@ fn an_outbox_whose_room_was_asked_for_announces_room() {
             DEADLINE,
             a.until("room", |event| matches!(event, ClusterEvent::LinkWritable { .. }).then_some(())),
         );
-        tokio::select! { () = drain => {}, told = writable => assert!(told.is_ok(), "nothing told; room: {}", to_b.has_room(Class::Stream)) }
+        tokio::select! { () = drain => {}, told = writable => assert!(told.is_ok(), "no event; room: {}", to_b.has_room(Class::Stream)) }
     });
 }

@@ -1,6 +1,6 @@
-//! Finding each other, losing each other and leaving, on real sockets.
+//! Discovery, failure detection and graceful leave, over real sockets.
 
-// clippy knows test functions, but not that everything in this file is one.
+// Clippy exempts test functions, but not their helpers.
 #![allow(clippy::unwrap_used)]
 
 mod node;
@@ -55,7 +55,7 @@ fn two_nodes_with_each_other_as_the_only_seed_find_each_other() {
 }
 
 #[test]
-fn a_member_is_announced_before_its_link_and_the_seeds_after_those_that_answered() {
+fn member_up_is_reported_before_seeds_tried_and_link_up() {
     run(async {
         let a = Node::start("a", &[]).await;
         let mut b = Node::start("b", &[a.addr(), dead_addr()]).await;
@@ -66,7 +66,7 @@ fn a_member_is_announced_before_its_link_and_the_seeds_after_those_that_answered
 }
 
 #[test]
-fn a_dead_seed_is_tried_on_and_found_when_it_appears() {
+fn a_dead_seed_is_retried_and_found_when_it_starts() {
     run(async {
         let addr = dead_addr();
         let mut early = Node::start("early", &[addr]).await;
@@ -85,20 +85,20 @@ fn a_dead_seed_is_tried_on_and_found_when_it_appears() {
 }
 
 #[test]
-fn a_node_that_must_join_and_reaches_nobody_fails_and_lists_what_it_tried() {
+fn a_required_join_fails_and_lists_the_unreachable_seeds() {
     run(async {
         let addr = dead_addr();
         let mut config = config("a", &[addr]);
         config.require_join = true;
         let Err(StartError::NobodyReached { tried }) = Node::start_with(config).await else {
-            panic!("nobody is there");
+            panic!("the join should have failed");
         };
         assert_eq!(tried[0].0, addr.to_string());
     });
 }
 
 #[test]
-fn a_seed_that_is_the_node_itself_counts_for_nothing() {
+fn a_seed_that_is_the_node_itself_is_ignored() {
     run(async {
         let addr = dead_addr();
         let mut config = config("a", &[addr]);
@@ -117,7 +117,7 @@ fn a_seed_that_is_the_node_itself_counts_for_nothing() {
     });
 }
 
-/// A node's settings, with its own port under this host's name as the only seed.
+/// A configuration whose only seed is the node's own port at `host`.
 fn with_its_own_port_for_seed(host: &str) -> ClusterConfig {
     let addr = dead_addr();
     let mut config = config("a", &[]);
@@ -126,7 +126,7 @@ fn with_its_own_port_for_seed(host: &str) -> ClusterConfig {
     config
 }
 
-/// Nothing else would tell the node that it is alone.
+/// No other event would report that the node is alone.
 #[test]
 fn a_seed_that_turns_out_later_to_be_the_node_itself_is_not_waited_for() {
     run(async {
@@ -140,21 +140,21 @@ fn a_seed_that_turns_out_later_to_be_the_node_itself_is_not_waited_for() {
     });
 }
 
-/// The node that found this one may leave, and then nothing else would tell that all seeds are dead.
+/// The peer that found this node may leave, and then no other event would report that all seeds are dead.
 #[test]
-fn a_node_whose_seeds_are_dead_is_told_so_though_somebody_found_it() {
+fn dead_seeds_are_reported_even_if_a_peer_found_the_node() {
     run(async {
         let mut found = Node::start("found", &[dead_addr()]).await;
         let mut other = Node::start("other", &[found.addr()]).await;
         other.linked("found").await;
-        found.until("word of its seeds", |event| matches!(event, ClusterEvent::Alone { .. }).then_some(())).await;
+        found.until("Alone event", |event| matches!(event, ClusterEvent::Alone { .. }).then_some(())).await;
         assert_eq!(names(&found), ["other"]);
     });
 }
 
-/// The name of a headless service stands for other nodes too, also while only this one listens.
+/// The name of a headless service also resolves to other nodes, even while only this one is listening.
 #[test]
-fn a_name_of_several_nodes_is_waited_for() {
+fn a_seed_name_with_several_addresses_is_waited_for() {
     run(async {
         let config = with_its_own_port_for_seed(SEVERAL);
         let mut alone = Node::start_behind(&Switch::default(), config).await;
@@ -164,9 +164,9 @@ fn a_name_of_several_nodes_is_waited_for() {
     });
 }
 
-/// The name may have an IPv6 address too, on which this node does not listen; no other node does either.
+/// The name may also have an IPv6 address, on which neither this node nor any other listens.
 #[test]
-fn an_own_name_of_two_families_is_the_node_itself() {
+fn a_dual_stack_name_of_the_node_is_recognised_as_itself() {
     run(async {
         let config = with_its_own_port_for_seed(BOTH_FAMILIES);
         let mut alone = Node::start_behind(&Switch::default(), config).await;
@@ -177,7 +177,7 @@ fn an_own_name_of_two_families_is_the_node_itself() {
 }
 
 #[test]
-fn a_seed_of_another_family_only_is_said_to_be_one() {
+fn a_seed_with_only_another_address_family_is_reported() {
     run(async {
         let mut config = with_its_own_port_for_seed(OTHER_FAMILY);
         config.join_timeout = Duration::from_millis(100);
@@ -192,9 +192,9 @@ fn a_seed_of_another_family_only_is_said_to_be_one() {
     });
 }
 
-/// Its incarnation is the higher one, but the cluster knows the other node, which must keep its name.
+/// The newcomer has the higher incarnation, but the cluster knows the other node, which must keep its name.
 #[test]
-fn a_newcomer_that_nobody_knows_stops_when_its_name_is_in_use() {
+fn an_unknown_newcomer_stops_when_its_name_is_in_use() {
     run(async {
         let first = Node::start("a", &[]).await;
         let meeting = dead_addr();
@@ -206,7 +206,7 @@ fn a_newcomer_that_nobody_knows_stops_when_its_name_is_in_use() {
         (seed.listen, seed.advertise) = (meeting, meeting);
         let seed = Node::start_with(seed).await.unwrap();
         let by = late
-            .until("it gives way", |event| match event {
+            .until("supersession", |event| match event {
                 ClusterEvent::Superseded { by } => Some(by.clone()),
                 _ => None,
             })
@@ -218,7 +218,7 @@ fn a_newcomer_that_nobody_knows_stops_when_its_name_is_in_use() {
 }
 
 #[test]
-fn a_seed_of_another_cluster_is_an_error_in_words() {
+fn a_seed_of_another_cluster_is_a_descriptive_error() {
     run(async {
         let other = Node::start("a", &[]).await;
         let mut config = config("b", &[other.addr(), dead_addr()]);
@@ -250,7 +250,7 @@ fn a_seed_with_another_setting_is_an_error_that_names_it() {
 }
 
 #[test]
-fn a_seed_of_another_cluster_beside_one_of_ours_is_passed_over() {
+fn a_seed_of_another_cluster_is_skipped_if_a_valid_seed_exists() {
     run(async {
         let mut theirs = config("x", &[]);
         theirs.cluster = "another".into();
@@ -279,9 +279,9 @@ fn is_superseded(node: &mut Node) -> bool {
     std::iter::from_fn(|| node.events.try_recv().ok()).any(|event| matches!(event, ClusterEvent::Superseded { .. }))
 }
 
-/// The first node asks the second's address, which is one of its seeds, while the second is starting.
+/// The first node contacts the second's address, which is one of its seeds, while the second is starting.
 #[test]
-fn a_second_process_with_a_live_nodes_name_does_not_start_and_the_first_keeps_running() {
+fn a_second_process_with_a_live_name_fails_and_the_first_keeps_running() {
     run(async {
         let clock_behind = World { clock: Arc::new(StoppedClock), ..World::real() };
         for world in [World::real(), clock_behind] {
@@ -308,22 +308,22 @@ fn a_second_process_that_started_alone_does_not_stop_the_first() {
         (second.listen, second.advertise) = (addr, addr);
         let second = Node::start_with(second).await.unwrap();
         assert!(first.cluster.me().incarnation < second.cluster.me().incarnation);
-        // A node asks again only after it has acted on the last answer.
+        // A node retries only after it has acted on the previous reply.
         let refusals = || second.cluster.stats().refused.name_in_use;
-        eventually("the lone node asks twice", || refusals() >= 2).await;
+        eventually("the lone node tries twice", || refusals() >= 2).await;
         assert!(!is_superseded(&mut first));
 
         let mut peer = Node::start("b", &[first.addr(), addr]).await;
         peer.linked("a").await;
         let before = refusals();
-        eventually("it asks twice more", || refusals() >= before + 2).await;
+        eventually("it tries twice more", || refusals() >= before + 2).await;
         assert!(!is_superseded(&mut first));
         assert_eq!(peer.cluster.members(), [(first.cluster.me(), MemberState::Up)]);
     });
 }
 
 #[test]
-fn when_two_clusters_with_a_node_of_the_same_name_merge_the_older_of_the_two_stops() {
+fn the_older_of_two_nodes_with_one_name_stops_when_clusters_merge() {
     run(async {
         let mut both = [Node::start("b", &[]).await, Node::start("b", &[]).await];
         // Within one millisecond chance decides which of the two counts as the older.
@@ -357,7 +357,7 @@ fn a_port_in_use_is_an_error_that_names_it() {
 }
 
 #[test]
-fn a_node_that_leaves_is_gone_at_once_and_its_last_words_arrive_first() {
+fn a_leaving_node_is_gone_at_once_and_its_last_frames_arrive_first() {
     run(async {
         let mut a = Node::start("a", &[]).await;
         let mut b = Node::start("b", &[a.addr()]).await;
@@ -432,7 +432,7 @@ fn a_node_that_dies_is_down_and_its_successor_makes_it_gone() {
 }
 
 #[test]
-fn a_node_that_restarts_before_it_was_missed_is_not_held_up() {
+fn a_restart_before_failure_detection_is_not_delayed() {
     run(async {
         let mut a = Node::start("a", &[]).await;
         let mut b = Node::start("b", &[a.addr()]).await;
@@ -476,9 +476,9 @@ fn a_node_whose_clock_was_set_back_starts_above_the_incarnation_that_is_known() 
     });
 }
 
-/// Above its own is not enough: peers would refuse the new incarnation too, for ever.
+/// Exceeding its own incarnation is not enough: peers would keep rejecting the new one too.
 #[test]
-fn a_node_that_is_told_that_it_is_over_takes_an_incarnation_above_the_highest_that_is_known() {
+fn a_node_declared_gone_takes_an_incarnation_above_the_highest_known() {
     run(async {
         let mut a = Node::start("a", &[]).await;
         let me = a.cluster.me();
@@ -504,7 +504,7 @@ fn a_node_that_is_told_that_it_is_over_takes_an_incarnation_above_the_highest_th
 }
 
 #[test]
-fn a_partition_within_grace_hides_and_shows_without_a_new_incarnation() {
+fn a_partition_within_the_grace_period_needs_no_new_incarnation() {
     run(async {
         let mut a = Node::start("a", &[]).await;
         let (mut b, switch) = Node::start_cuttable(config("b", &[a.addr()])).await;
@@ -537,7 +537,7 @@ fn a_partition_within_grace_hides_and_shows_without_a_new_incarnation() {
     });
 }
 
-/// `lost` loses touch for longer than `keeper`'s grace time and returns.
+/// Partitions `lost` for longer than the other node's grace period, and then heals the partition.
 async fn outlast_grace(keeper: &str, lost: &str) {
     let mut quick = config(keeper, &[]);
     quick.grace = Duration::from_secs(1);
@@ -568,11 +568,11 @@ async fn outlast_grace(keeper: &str, lost: &str) {
 }
 
 #[test]
-fn a_node_that_was_given_up_comes_back_under_a_new_incarnation_when_its_peer_dials() {
+fn a_timed_out_node_rejoins_with_a_new_incarnation_when_its_peer_dials() {
     run(outlast_grace("a", "b"));
 }
 
 #[test]
-fn a_node_that_was_given_up_comes_back_under_a_new_incarnation_when_it_dials_itself() {
+fn a_timed_out_node_rejoins_with_a_new_incarnation_when_it_dials() {
     run(outlast_grace("b", "a"));
 }

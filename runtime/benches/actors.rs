@@ -1,4 +1,4 @@
-//! What hosted actors, queues and rankings cost, beside plain `actix` and plain requests in the same run.
+//! Benchmarks of hosted actors, matchmaking queues and leaderboards, compared with plain `actix` and plain requests.
 //!
 //! `cargo bench -p headcount --bench actors`. All nodes are in this process, on loopback.
 
@@ -55,7 +55,7 @@ impl Hosted for Sum {
 
 #[tokio::main(worker_threads = 2)]
 async fn main() {
-    // First, while no freed memory can be used again.
+    // This runs first, while there is no freed memory to reuse.
     idle().await;
     asks().await;
     queue().await;
@@ -85,7 +85,7 @@ async fn create(node: &Node, count: usize) {
 async fn until(is_so: impl AsyncFn() -> bool) -> Duration {
     let start = Instant::now();
     while !is_so().await {
-        assert!(start.elapsed() < Duration::from_mins(1), "it never came true");
+        assert!(start.elapsed() < Duration::from_mins(1), "timed out waiting for a condition");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     start.elapsed()
@@ -98,7 +98,7 @@ async fn idle() {
     nodes.into_iter().for_each(Node::kill);
 }
 
-/// The median of calls one after the other, in microseconds.
+/// The median latency of sequential calls, in microseconds.
 async fn micros<T>(once: impl AsyncFn() -> T) -> f64 {
     let mut delays = Vec::new();
     for _ in 0..3000 {
@@ -172,7 +172,7 @@ async fn ranking() {
         node.presence().hset("wins", player, at * 7919 % 100_003).await.expect("a write");
     }
     let start = Instant::now();
-    let wins = node.ranking("wins").await.expect("a ranking");
+    let wins = node.ranking("wins").await.expect("a leaderboard");
     println!("a million players are sorted in {:.2?}", start.elapsed());
     let each = |what: &str, call: &dyn Fn(&str)| {
         let start = Instant::now();

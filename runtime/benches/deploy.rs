@@ -1,7 +1,6 @@
 //! What a deploy costs: how long calls wait while nodes are restarted, and how long a node takes to load much data.
 //!
-//! `cargo bench -p headcount --bench deploy` prints two tables. Nothing here is a test; nothing fails because a machine
-//! is slow.
+//! `cargo bench -p headcount --bench deploy` prints two tables. There are no timing assertions.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
@@ -50,7 +49,7 @@ async fn restarts(requires: HomeRequires) {
     count(&format!("{requires}, 20 restarts"), &caller, restarting).await;
 }
 
-/// Counts for as long as something takes.
+/// Measures atomic increments until `meanwhile` completes.
 async fn count(name: &str, node: &Node, meanwhile: impl Future<Output = ()>) {
     let (calls, failed, longest) = (Cell::new(0), Cell::new(0), Cell::new(Duration::ZERO));
     let (homed, is_over) = (node.presence().homed(), Cell::new(false));

@@ -1,7 +1,6 @@
-//! What `data_dir` costs: writes beside a node without one and beside a Redis, the size of the folder, and a start.
+//! The cost of `data_dir`: write speed compared with an in-memory node and with Redis, disk usage, and startup time.
 //!
-//! `cargo bench -p headcount --bench disk` prints a table. Nothing here is a test; nothing fails because a machine is
-//! slow.
+//! `cargo bench -p headcount --bench disk` prints a table. There are no timing assertions.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
@@ -97,7 +96,7 @@ fn write_paced(node: &Node) -> [u128; 3] {
     [times.len() / 2, times.len() / 1000 * 999, times.len() - 1].map(|place| times[place])
 }
 
-/// The result of some work, and the most bytes that the node's folder had meanwhile.
+/// Runs `work`, and returns its result and the peak size of the node's directory in bytes.
 fn with_largest_size<T: Send>(directory: &Path, work: impl FnOnce() -> T + Send) -> (T, f64) {
     thread::scope(|scope| {
         let (working, mut largest) = (scope.spawn(work), 0);
@@ -128,7 +127,7 @@ async fn restart(mut node: Node, directory: &Path, rows: &str) {
     for _ in 0..3 {
         set(&node, 0..MILLION / 8);
         node.leave().await;
-        // The former node frees its memory.
+        // Let the previous node free its memory.
         thread::sleep(Duration::from_secs(3));
         let (bytes, began) = (fs::metadata(directory.join("a/data")).expect("a file").len(), Instant::now());
         node = start(Some(directory)).await;

@@ -1,7 +1,7 @@
-//! What presence costs, measured in one run: in process, between two nodes on loopback, in memory, and to repair.
+//! Presence benchmarks: in-process throughput, two nodes on loopback, memory use and repair.
 //!
-//! `cargo bench -p headcount` prints one table. Machines are noisy: each rate is the median of several rounds, and the
-//! lines to compare stand in one run. Nothing here is a test; nothing fails because a machine is slow.
+//! `cargo bench -p headcount` prints one table. Machines are noisy, so each rate is the median of several rounds, and
+//! lines that are compared come from one run. There are no timing assertions.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
@@ -24,7 +24,7 @@ use measure::{MILLION, ROUNDS, median, millions, now, resident};
 const ROUND: u64 = 200_000;
 
 fn main() {
-    // The bench runner passes flags of its own; the one that matters is ours.
+    // Ignore the flags that the bench runner adds.
     if std::env::args().any(|arg| arg == "--member-bytes") {
         println!("{}", member_bytes());
         return;
@@ -120,7 +120,7 @@ fn in_process() {
     println!();
 }
 
-/// Bytes that a member of a large set takes above its own length. In a process of its own, so that nothing else counts.
+/// The memory overhead of a member of a large set, in bytes. This runs in its own process.
 fn member_bytes() -> u64 {
     let presence = LocalPresence::new();
     let before = resident();
@@ -146,7 +146,7 @@ fn member(index: u64) -> Member {
     }
 }
 
-/// Two cores with a link: hands over what each has to say until both are silent. Returns the bytes that were exchanged.
+/// Exchanges frames between two linked cores until both are idle. Returns the number of bytes exchanged.
 fn converse(a: &mut State, b: &mut State, now: WallMs) -> usize {
     let mut bytes = 0;
     loop {
@@ -173,7 +173,7 @@ fn link(a: &mut State, b: &mut State, now: WallMs) {
     }
 }
 
-/// A node that missed a hundred writes among a million rows, on cores: what it costs without a network's delays.
+/// The cost of repairing a hundred missed writes among a million entries, on cores without a network.
 fn repair() {
     let now = WallMs(1_000_000);
     let mut a = State::clustered(&member(1), Limits::default(), now, 1);

@@ -1,7 +1,7 @@
-//! What a request and its reply cost between two nodes on loopback, beside a bare TCP echo in the same run.
+//! Request latency and throughput between two nodes on loopback, compared with a bare TCP echo.
 //!
-//! `cargo bench -p headcount --bench requests` prints one table. Machines are noisy, so the lines to compare stand in
-//! one run, and each is the median of several rounds. Nothing here is a test; nothing fails because a machine is slow.
+//! `cargo bench -p headcount --bench requests` prints one table. Machines are noisy, so all lines come from one run,
+//! and each is the median of several rounds. There are no timing assertions.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
@@ -15,16 +15,16 @@ use measure::{ROUNDS, median};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-/// Requests one after the other in a round.
+/// Sequential requests in a round.
 const ALONE: usize = 5_000;
 
-/// Tasks that ask at once,
+/// Tasks that send requests concurrently.
 const TASKS: usize = 64;
 
-/// and how often each does in a round.
+/// Requests from each task in a round.
 const EACH: usize = 2_000;
 
-/// What is asked and replied.
+/// The payload of both the request and the reply.
 const PAYLOAD: &[u8; 32] = &[7; 32];
 
 fn main() {
@@ -74,7 +74,7 @@ async fn ask(requests: &Requests, node: &str) {
     assert_eq!(reply.expect("a reply"), PAYLOAD[..]);
 }
 
-/// A connection to a task that says what it hears.
+/// A connection to a TCP echo task.
 async fn echo() -> TcpStream {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("its address");
@@ -97,7 +97,7 @@ async fn exchange(stream: &mut TcpStream) {
     stream.read_exact(&mut heard).await.expect("an echo");
 }
 
-/// Measures what is done one at a time, and prints it.
+/// Measures and prints the latency of sequential calls.
 async fn line(what: &str, mut once: impl AsyncFnMut()) {
     let (mut medians, mut worst) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {

@@ -1,7 +1,7 @@
-//! The Redis protocol of one node and of three, beside `redis-server`, under `redis-benchmark`.
+//! The Redis port of one node and of three, compared with `redis-server` under `redis-benchmark`.
 //!
-//! On few cores `redis-benchmark` is its own limit, so the figure that counts is the processor time of the servers for
-//! a command. Servers take turns, and the median of the turns is shown. An argument chooses commands by their names.
+//! On few cores `redis-benchmark` is the bottleneck, so the result that counts is the servers' CPU time per command.
+//! Rounds alternate between the servers, and the median is shown. An argument selects commands by name.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
@@ -23,7 +23,7 @@ use crate::ports::free_port;
 
 const TURNS: usize = 3;
 
-/// A command, and the subscribers of its channel. 10,000 values stand in for `__rand_int__`.
+/// A command, and the number of subscribers to its channel. `__rand_int__` takes 10,000 values.
 const ROWS: [(&str, usize); 10] = [
     ("SET key:__rand_int__ xxx", 0),
     ("GET key:__rand_int__", 0),
@@ -37,7 +37,7 @@ const ROWS: [(&str, usize); 10] = [
     ("PUBLISH news xxx", 10),
 ];
 
-/// Processes that answer as one server. Commands go to the first port, subscribers to the last.
+/// Processes that act as one server. Commands go to the first port, subscribers to the last.
 struct Server {
     processes: Vec<Competitor>,
     ports: Vec<u16>,
@@ -74,7 +74,7 @@ impl Server {
         self
     }
 
-    /// Microseconds for which all threads have run.
+    /// The CPU time of all threads, in microseconds.
     fn processor_us(&self) -> f64 {
         let threads = |process: &Competitor| std::fs::read_dir(format!("/proc/{}/task", process.0.id()));
         let threads = self.processes.iter().flat_map(|process| threads(process).expect("this needs Linux")).flatten();

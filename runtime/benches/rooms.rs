@@ -1,8 +1,7 @@
-//! What rooms cost on three nodes on loopback, and the same three nodes over a Redis, in one run.
+//! Benchmarks of rooms on three nodes, as a cluster on loopback and on the Redis backend.
 //!
-//! `cargo bench -p headcount --features redis --bench rooms` prints one table. It needs `redis-server`; without it it
-//! says so and measures the cluster. Each figure is the median of several rounds. Nothing here is a test; nothing fails
-//! because a machine is slow.
+//! `cargo bench -p headcount --features redis --bench rooms` prints one table. Without `redis-server`, it says so and
+//! measures only the cluster. Each result is the median of several rounds. There are no timing assertions.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 

@@ -1,4 +1,4 @@
-//! The program as its user meets it: a process with flags, words and an exit code.
+//! The simulator's CLI, run as a process: flags, output and exit codes.
 
 #![allow(clippy::disallowed_methods)] // it waits for real processes, in real time
 #![allow(clippy::unwrap_used)] // All of this is test code.
@@ -24,17 +24,17 @@ fn gives_one_history(line: &str, times: usize) {
 }
 
 #[test]
-fn every_scenario_is_one_history_in_the_world_of_cores_in_any_process_and_surroundings() {
+fn every_scenario_is_deterministic_in_the_core_world() {
     gives_one_history("meta --world core", headcount_simulations::scenarios::ALL.len());
 }
 
 #[test]
-fn a_storm_is_one_history_in_the_world_of_whole_nodes_in_any_process_and_surroundings() {
+fn a_storm_is_deterministic_in_the_full_world() {
     gives_one_history("meta --world full --scenario storm --seeds 2", 2);
 }
 
 #[test]
-fn who_asks_for_what_makes_no_sense_is_told_what_does() {
+fn invalid_usage_is_reported_with_the_remedy() {
     let no_plan = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
     for (line, told) in [
         ("run --scenario split-brian", "did you mean \"split-brain\"?"),
@@ -62,9 +62,9 @@ fn who_asks_for_what_makes_no_sense_is_told_what_does() {
     }
 }
 
-/// None of these makes sense, so none may be played and then called a broken promise.
+/// These plans are invalid, so none may be run and then reported as a violation.
 #[test]
-fn a_plan_that_cannot_be_played_is_refused_with_the_reason() {
+fn an_invalid_plan_is_rejected_with_the_reason() {
     let written = concat!(env!("CARGO_TARGET_TMPDIR"), "/sound.json");
     let changed = concat!(env!("CARGO_TARGET_TMPDIR"), "/unsound.json");
     assert!(program(&format!("run --seed 1 --nodes 3 --minutes 1 --plan {written}")).status.success());
@@ -93,7 +93,7 @@ fn a_plan_that_cannot_be_played_is_refused_with_the_reason() {
 }
 
 #[test]
-fn whose_words_nobody_reads_ends_quietly_and_says_nothing_of_promises() {
+fn a_closed_stdout_ends_the_process_quietly() {
     for line in ["list", "replay --minutes 1 --nodes 3 --answers", "swarm --seeds 1 --minutes 1 --nodes 3 --jobs 1"] {
         let (reader, writer) = io::pipe().unwrap();
         drop(reader);
@@ -105,7 +105,7 @@ fn whose_words_nobody_reads_ends_quietly_and_says_nothing_of_promises() {
 }
 
 #[test]
-fn a_promise_of_which_nothing_was_judged_is_not_called_kept() {
+fn an_unchecked_guarantee_is_not_reported_as_held() {
     let output = program("run --scenario storm --seed 1 --minutes 1");
     let said = String::from_utf8(output.stdout).unwrap();
     assert!(said.contains("not put to the test"), "{said}");
@@ -114,7 +114,7 @@ fn a_promise_of_which_nothing_was_judged_is_not_called_kept() {
 
 /// A short swarm says in one line that it is short, instead of listing what never occurred.
 #[test]
-fn a_short_swarm_says_in_a_line_that_it_is_short_and_each_promise_in_words() {
+fn a_short_swarm_says_that_it_is_short_and_describes_each_guarantee() {
     for (line, told) in [
         ("swarm --seeds 2 --nodes 3", "2 seeds are too few for all kinds of faults and promises: "),
         ("swarm --seeds 1 --scenario flood", "one scenario does not cover all kinds of faults and promises: "),
@@ -129,9 +129,9 @@ fn a_short_swarm_says_in_a_line_that_it_is_short_and_each_promise_in_words() {
     }
 }
 
-/// After Ctrl-C the exit code differs from that of wrong usage, and the output says where to go on.
+/// After Ctrl-C the exit code differs from that of a usage error, and the output says where to resume.
 #[test]
-fn a_swarm_that_ctrl_c_ends_says_with_which_seed_to_go_on() {
+fn an_interrupted_swarm_prints_the_seed_to_resume_from() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_headcount-simulations"));
     command.args(["swarm", "--from", "100", "--seeds", "1000000", "--nodes", "3", "--minutes", "1", "--jobs", "1"]);
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
@@ -155,7 +155,7 @@ fn a_swarm_that_ctrl_c_ends_says_with_which_seed_to_go_on() {
     );
 }
 
-/// Whether a process has said that it takes the signal of Ctrl-C.
+/// Whether a process has installed a SIGINT handler.
 fn catches_interrupts(pid: u32) -> bool {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:")).unwrap();

@@ -1,8 +1,8 @@
 //! A network that can be cut off and healed, as a partition or a stopped process looks to its peers.
 //!
-//! While it is cut, datagrams vanish, connects fail, names are not resolved and connections are silent in both
-//! directions. A connection that was silent stays so after the heal, since what it lost is not sent again: links must
-//! find that out by themselves.
+//! While it is cut, datagrams are dropped, connects and name lookups fail, and connections are silent in both
+//! directions. They stay silent after the heal, because the lost bytes are not resent: links must detect that
+//! themselves.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -15,7 +15,7 @@ use futures::future::{BoxFuture, FutureExt};
 use headcount_cluster::net::{Datagrams, Listener, Network, Stream, TokioNetwork};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Cuts and heals. Clones are the same switch.
+/// Cuts and heals the network. Clones share their state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Switch {
     is_cut: Arc<AtomicBool>,
@@ -37,19 +37,19 @@ impl Switch {
     }
 }
 
-/// A name of this host, and of one that does not answer.
+/// A name that resolves to this host and to an unreachable one.
 pub(crate) const SEVERAL: &str = "several.invalid";
 
-/// A name of this host, with an address of another family which the node does not listen to.
+/// A name that resolves to this host and to an IPv6 address on which the node does not listen.
 pub(crate) const BOTH_FAMILIES: &str = "both.invalid";
 
-/// A name of that address alone.
+/// A name that resolves only to that IPv6 address.
 pub(crate) const OTHER_FAMILY: &str = "other.invalid";
 
-/// Of the addresses for documentation.
+/// An address from the range reserved for documentation.
 const NOBODY6: SocketAddr = SocketAddr::new(IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)), 1);
 
-/// Of the addresses for documentation.
+/// An address from the range reserved for documentation.
 const NOBODY: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 1);
 
 #[derive(Debug)]

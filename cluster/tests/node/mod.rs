@@ -1,8 +1,8 @@
-//! A node of a test, on real sockets of the loopback interface, and waiting for what it tells.
+//! A test node on loopback sockets, with helpers that wait for its events.
 //!
-//! Nothing here waits for a time and then looks: it waits for a condition, with a deadline that only a failure reaches.
+//! The helpers never sleep for a fixed time. They wait for a condition, with a deadline that only a failure reaches.
 
-// Each test file is a program of its own and uses a part of this.
+// Each test file is a separate binary that uses only part of this module.
 #![allow(dead_code)]
 
 pub(crate) mod cut;
@@ -22,7 +22,7 @@ use tokio::sync::mpsc;
 use tokio::task::LocalSet;
 use tokio::time::timeout;
 
-/// Beyond this a test has failed.
+/// A test that waits longer than this has failed.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
 
 /// Runs a test as a node runs: on one thread, inside a `LocalSet`.
@@ -32,7 +32,7 @@ pub(crate) fn run(test: impl Future<Output = ()>) {
     runtime.block_on(local.run_until(async { timeout(DEADLINE * 2, test).await.expect("the test hangs") }));
 }
 
-/// A configuration with a quicker rhythm than in production.
+/// A configuration with shorter intervals than in production.
 pub(crate) fn config(name: &str, seeds: &[SocketAddr]) -> ClusterConfig {
     let mut config = ClusterConfig::new(NodeId::new(name).unwrap(), SocketAddr::from(([127, 0, 0, 1], 0)));
     config.seeds = seeds.iter().map(ToString::to_string).collect();
@@ -88,7 +88,7 @@ impl Node {
         self.until(&what, |event| (!matches!(event, ClusterEvent::ClockCompared)).then_some(event)).await
     }
 
-    /// Takes events until one is what `pick` looks for.
+    /// Consumes events until `pick` returns a value.
     pub(crate) async fn until<T>(&mut self, what: &str, mut pick: impl FnMut(ClusterEvent) -> Option<T>) -> T {
         let search = async {
             loop {
@@ -100,7 +100,7 @@ impl Node {
         timeout(DEADLINE, search).await.unwrap_or_else(|_| panic!("no {what} within {DEADLINE:?}"))
     }
 
-    /// Takes events until there is a link to the node of this name.
+    /// Consumes events until a link to the named node is up.
     pub(crate) async fn linked(&mut self, name: &str) -> (Member, Link) {
         let what = format!("link to {name}");
         self.until(&what, |event| match event {
@@ -110,7 +110,7 @@ impl Node {
         .await
     }
 
-    /// Takes events until there is a link to each of these nodes, in whatever order they come.
+    /// Consumes events until links to all the named nodes are up, in any order.
     pub(crate) async fn linked_with(&mut self, names: &[&str]) {
         let mut missing: Vec<&str> = names.to_vec();
         self.until("link to each", |event| {
@@ -122,7 +122,7 @@ impl Node {
         .await;
     }
 
-    /// Takes events until a frame of this class comes.
+    /// Consumes events until a frame of this class arrives.
     pub(crate) async fn frame(&mut self, wanted: Class) -> Bytes {
         self.until("frame", |event| match event {
             ClusterEvent::Frame { class, payload, .. } if class == wanted => Some(payload),
@@ -132,7 +132,7 @@ impl Node {
     }
 }
 
-/// Waits until `condition` holds, looking again and again.
+/// Polls `condition` until it is true.
 pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let wait = async {
         while !condition() {

@@ -1,10 +1,10 @@
-//! What is called, and by whom.
+//! The benchmarked operations, and the task that calls them.
 
 use std::hint::black_box;
 
 use headcount::{Presence, Subscription};
 
-/// Names that are used in turn; a power of two.
+/// The number of player names, which are used round-robin; a power of two.
 const PLAYERS: usize = 1024;
 /// Members of the set that is listed.
 const LISTED: usize = 100;
@@ -59,19 +59,19 @@ impl Call {
     }
 }
 
-/// One who calls again and again.
+/// Calls one operation repeatedly.
 pub(crate) struct Caller<P> {
     call: Call,
     presences: Vec<P>,
     key: String,
     players: Vec<String>,
     next: usize,
-    /// On the node after the caller's.
+    /// A subscription on the node after the caller's.
     hears: Subscription,
 }
 
 impl<P: Presence> Caller<P> {
-    /// Puts in place what the call works on.
+    /// Creates the data that the operation needs.
     pub(crate) async fn new(call: Call, task: usize, presences: &[P]) -> Self {
         let players: Vec<String> = (0..PLAYERS).map(|player| format!("player-{player}")).collect();
         let key = format!("{call:?}-{task}");
@@ -123,10 +123,10 @@ impl<P: Presence> Caller<P> {
             Call::Incr | Call::HomedIncr => {
                 presence.incr(key).await.expect("a write");
             }
-            Call::SetNx => assert!(!presence.set_nx(key, "mine").await.expect("an answer")),
+            Call::SetNx => assert!(!presence.set_nx(key, "mine").await.expect("a reply")),
             Call::PushAndPop => {
                 presence.rpush(key, player).await.expect("a write");
-                drop(presence.lpop(key).await.expect("an answer"));
+                drop(presence.lpop(key).await.expect("a reply"));
             }
             Call::Publish => {
                 presence.publish(key, player).await.expect("a publish");

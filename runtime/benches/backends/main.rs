@@ -1,10 +1,9 @@
 //! The same calls over every backend: `LocalPresence`, a cluster of three nodes on loopback, and a Redis on this
 //! machine.
 //!
-//! `cargo bench -p headcount --features redis --bench backends` measures all in one run: calls that are awaited one
-//! after the other, and 64 tasks that each do so. What is written to the cluster counts only once all three nodes have
-//! it. It needs `redis-server`; without it it says so and measures the rest. Nothing here is a test; nothing fails
-//! because a machine is slow.
+//! `cargo bench -p headcount --features redis --bench backends` measures sequential calls, from one task and from 64. A
+//! write to the cluster counts only once all three nodes have it. Without `redis-server`, Redis is reported as missing
+//! and skipped. There are no timing assertions.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
@@ -27,11 +26,11 @@ use crate::call::{Call, Caller};
 use crate::measure::{ROUNDS, median, start};
 use crate::server::Server;
 
-/// Calls at once, in the second half of the table.
+/// Concurrent tasks, in the second half of the table.
 const AT_ONCE: usize = 64;
-/// How long a round takes at least.
+/// The minimum duration of a round.
 const ROUND: Duration = Duration::from_millis(60);
-/// The nodes of the cluster, and of those over the Redis.
+/// The node names, in the cluster and on the Redis backend.
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
 fn main() {
@@ -46,7 +45,7 @@ async fn compare() {
     println!("thousand calls a second, median of {ROUNDS} rounds; of three nodes each calls in turn\n");
     println!("{:38}one at a time{:27}{AT_ONCE} at once", "", "");
     println!("{:26}{}", "", "    Local   cluster     Redis  ".repeat(2));
-    // A word on the command line chooses rows.
+    // A command-line argument filters the operations.
     let word = std::env::args().skip(1).find(|word| !word.starts_with('-')).unwrap_or_default();
     for call in Call::ALL.into_iter().filter(|call| call.label().contains(&word)) {
         let mut cells = Vec::new();
@@ -95,7 +94,7 @@ async fn over_redis() -> Option<(Server, Vec<RedisPresence>)> {
     Some((server, presences))
 }
 
-/// Thousands a second: the median of rounds that are as long as it takes to be measured.
+/// Thousands of calls a second: the median of rounds that are long enough to measure.
 async fn rate<P: Presence>(call: Call, tasks: usize, presences: &[P], nodes: &[Node]) -> f64 {
     let mut callers = Vec::new();
     for task in 0..tasks {

@@ -1,4 +1,4 @@
-//! Colyseus' `LocalPresence`, in a Node process that runs a round whenever it is told to.
+//! Colyseus' `LocalPresence`, in a Node process that runs a round on request.
 //!
 //! The process lives through the whole comparison, so that its rounds alternate with ours and its engine stays warm.
 //! npm installs the pinned package below cargo's target directory, never into the source tree.
@@ -16,7 +16,7 @@ const FILES: [&str; 3] = ["package.json", "package-lock.json", "bench.mjs"];
 /// A `LocalPresence` to measure.
 #[derive(Debug)]
 pub(crate) struct Colyseus {
-    /// What it is, with its versions.
+    /// Its name and versions.
     pub(crate) version: String,
     orders: ChildStdin,
     answers: Lines<BufReader<ChildStdout>>,
@@ -27,7 +27,7 @@ impl Colyseus {
     /// Installs and starts it.
     pub(crate) fn start() -> Result<Self, Unavailable> {
         let mut node = Command::new("node");
-        // Asked first: npm would blame its own script.
+        // Check for `node` first, because npm would report a misleading error.
         node.arg("--version").output().map_err(Unavailable::running("node", "nodejs"))?;
         let directory = install()?;
         let started = Competitor::start(Command::new("node").arg("bench.mjs").current_dir(directory));

@@ -1,7 +1,7 @@
-//! A program to compare with: looked for, started, and stopped whatever happens.
+//! An external program to compare with, run as a child process that is always stopped.
 //!
-//! A competitor that is not there is no failure of the benchmark: it is told, with what it is needed for and how to get
-//! it, and the rest is measured.
+//! A missing competitor does not fail the benchmark. It is reported with installation instructions, and the rest is
+//! measured.
 
 use std::io;
 use std::process::{Child, Command, Stdio};
@@ -12,13 +12,13 @@ pub(crate) enum Unavailable {
     /// The program is not on the PATH.
     #[error("`{0}` is not on the PATH; install it, for example: apt-get install {1}")]
     Missing(&'static str, &'static str),
-    /// The program is there and does not do what it should.
+    /// The program is installed but failed.
     #[error("`{0}` failed: {1}")]
     Failed(&'static str, String),
 }
 
 impl Unavailable {
-    /// What became of running `program`, which the system's package `package` has.
+    /// Maps an error from starting `program`, which the system package `package` provides.
     pub(crate) fn running(program: &'static str, package: &'static str) -> impl FnOnce(io::Error) -> Self {
         move |error| match error.kind() {
             io::ErrorKind::NotFound => Self::Missing(program, package),
@@ -27,7 +27,7 @@ impl Unavailable {
     }
 }
 
-/// A running program that is stopped when this is dropped, by a panic too.
+/// A child process that is killed on drop, also during a panic.
 #[derive(Debug)]
 pub(crate) struct Competitor(pub(crate) Child);
 
@@ -40,7 +40,7 @@ impl Competitor {
 
 impl Drop for Competitor {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // It may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }

@@ -1,9 +1,8 @@
-//! headcount beside what a game server would use otherwise: Colyseus' `LocalPresence` in Node, and a Redis.
+//! Compares headcount with the alternatives: Colyseus' `LocalPresence` in Node, and Redis.
 //!
-//! `cargo bench -p headcount --bench compare` measures all sides in one run on one machine: how fast common operations
-//! are, how much memory a million rows take, and for how long merging holds readers up. It needs `node`, `npm` and
-//! `redis-server`; without one of them it says so and measures the rest. Nothing here is a test; nothing fails because
-//! a machine is slow.
+//! `cargo bench -p headcount --bench compare` measures all of them in one run: the speed of common operations, the
+//! memory for a million entries, and how long merging blocks readers. It needs `node`, `npm` and `redis-server`; a
+//! missing one is reported and skipped. There are no timing assertions.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
@@ -20,7 +19,7 @@ mod speed;
 use rows::Rows;
 
 fn main() {
-    // The bench runner passes flags of its own; the ones that matter are ours.
+    // Ignore the flags that the bench runner adds.
     if let Some(rows) = std::env::args().find_map(|arg| Rows::from_flag(&arg)) {
         println!("{}", memory::of_headcount(rows));
         return;

@@ -1,4 +1,4 @@
-//! What a million rows take: resident bytes here, each kind in a process of its own, beside a Redis's `used_memory`.
+//! Memory for a million entries: our resident bytes, in a separate process for each kind, and Redis' `used_memory`.
 
 use headcount::LocalPresence;
 

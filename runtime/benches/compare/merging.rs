@@ -1,11 +1,10 @@
-//! For how long a reader is held up while its node takes a million rows from a peer.
+//! Read latency while a node merges a million entries from a peer.
 //!
-//! Two real nodes on loopback. A thread reads a hash field through one's handle, again and again, and notes how long
-//! each read took: while the node loads the rows as a snapshot, because the peer had nobody to keep history for, and
-//! while the peer writes them and they come as operations. An idle node shows what the machine itself does to such a
-//! loop. Where threads are more than cores the longest wait is often for a core; the system says for how long, and that
-//! is told apart. What the node does while the reader has no core is missed: on a machine that is busy otherwise that
-//! column may tell too little.
+//! Two real nodes run on loopback. A thread repeatedly reads a hash field on one and records each latency: while the
+//! node loads the entries as a snapshot, and while it receives them as operations. An idle node gives the baseline.
+//! With more threads than cores, the longest wait is often for a core, so the last column subtracts the run queue time
+//! that Linux reports. Anything that the node does while the reader has no core is missed, so that column may be too
+//! low on a busy machine.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -21,19 +20,19 @@ use crate::rows::Rows;
 
 /// How long an idle node is read.
 const IDLE: Duration = Duration::from_secs(2);
-/// A wait from which on the system is asked whether it was for a core.
+/// After a wait of at least this length, the run queue time is sampled.
 const LONG: Duration = Duration::from_micros(50);
-/// It is asked after this time anyway, so that what it tells later is of the wait in question.
+/// It is also sampled at this interval, so that a later sample covers only the wait in question.
 const ASKED_AFTER: Duration = Duration::from_micros(200);
-/// Nanoseconds that are counted together.
+/// The width of a histogram bucket, in nanoseconds.
 const BUCKET_NS: usize = 100;
-/// Waits of ten milliseconds and more are counted together.
+/// Waits of ten milliseconds or more share the last bucket.
 const BUCKETS: usize = 100_000;
-/// Runs of which the longest wait is told.
+/// The number of runs over which the longest wait is reported.
 const RUNS: usize = 3;
-/// Rows that a peer writes before it waits until they are confirmed.
+/// Entries that the peer writes before it waits for their confirmation.
 const BURST: u64 = 20_000;
-/// How often a peer is asked whether everything it wrote is confirmed.
+/// How often the peer is polled for unconfirmed writes.
 const ASKED_EVERY: Duration = Duration::from_millis(1);
 
 /// Prints the waits.
@@ -53,7 +52,7 @@ pub(crate) fn measure() {
     });
 }
 
-/// What several runs together have met.
+/// The combined latencies of several runs.
 async fn longest_of(run: impl AsyncFn() -> Waits) -> Waits {
     let mut all = run().await;
     for _ in 1..RUNS {
@@ -71,7 +70,7 @@ async fn idle() -> Waits {
     waits
 }
 
-/// A joiner loads what a peer has.
+/// A joining node loads a peer's snapshot.
 async fn snapshot(rows: Rows) -> Waits {
     let a = start("a", None).await;
     a.ready().await.expect("a ready node");
@@ -85,7 +84,7 @@ async fn snapshot(rows: Rows) -> Waits {
     waits
 }
 
-/// A node hears what a peer writes: in bursts, so that the writer takes no core while they are merged.
+/// A node receives a peer's writes. They come in bursts, so that the writer uses no core during the merge.
 async fn operations(rows: Rows) -> Waits {
     let [a, b] = pair().await;
     let reader = Reader::start(&b);
@@ -140,7 +139,7 @@ fn read(presence: &ClusterPresence, writer: Option<&str>, stopped: &AtomicBool) 
     let mut asked = since;
     while !stopped.load(Ordering::Relaxed) {
         now(presence.hget("probe", "field")).expect("a read");
-        // From the end of one read to the end of the next, so that nothing falls in between.
+        // Measure from the end of one read to the end of the next, so that no time is missed.
         let end = Instant::now();
         let wait = end - since;
         waits.note(wait);
@@ -156,10 +155,10 @@ fn read(presence: &ClusterPresence, writer: Option<&str>, stopped: &AtomicBool) 
 
 /// How long the reads took.
 struct Waits {
-    /// By length, `BUCKET_NS` a bucket.
+    /// A histogram with buckets of `BUCKET_NS`.
     counts: Vec<u64>,
     longest: Duration,
-    /// The longest without the time for which the reader and the node waited for a core; where the system tells.
+    /// The longest wait minus the run queue time of the reader and the node, if the system reports it.
     longest_with_cores: Option<Duration>,
 }
 
@@ -207,14 +206,14 @@ impl Waits {
     }
 }
 
-/// For how long threads were ready to run and had no core, as Linux counts it.
+/// The time for which threads were runnable but had no core, as Linux counts it.
 struct WithoutCore {
     counts: Option<Vec<File>>,
     before: Option<Duration>,
 }
 
 impl WithoutCore {
-    /// Of threads that are named as in `/proc`.
+    /// Takes thread names as they appear in `/proc`.
     fn of<'a>(threads: impl Iterator<Item = &'a str>) -> Self {
         let counts = threads.map(|thread| File::open(format!("/proc/{thread}/schedstat")).ok()).collect();
         let mut this = Self { counts, before: None };
@@ -233,7 +232,7 @@ impl WithoutCore {
     }
 }
 
-/// The second of a `schedstat`'s numbers.
+/// The second field of a `schedstat` file.
 fn waited_for_core(count: &File) -> Option<Duration> {
     let mut text = [0; 80];
     let length = count.read_at(&mut text, 0).ok()?;

@@ -1,4 +1,4 @@
-//! A Redis on a free port of this machine, without persistence, filled through a pipeline and asked for its memory.
+//! A local Redis without persistence, which is filled through a pipeline and queried for its memory use.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -11,9 +11,9 @@ use crate::competitor::{Competitor, Unavailable};
 use crate::measure::MILLION;
 use crate::rows::Rows;
 
-/// Commands that are sent before their answers are read.
+/// Commands that are sent before their replies are read.
 const PIPELINE: u64 = 10_000;
-/// How often, ten milliseconds apart, a starting Redis is tried.
+/// Connection attempts to a starting Redis, ten milliseconds apart.
 const ATTEMPTS: usize = 500;
 
 /// A running Redis and a connection to it.
@@ -40,7 +40,7 @@ impl Redis {
         Ok(Self { connection, _process: process, _directory: directory })
     }
 
-    /// Bytes that it has allocated for a million rows.
+    /// Bytes that it allocates for a million entries.
     pub(crate) fn memory_of(&mut self, rows: Rows) -> io::Result<u64> {
         let before = self.used_memory()?;
         let mut pipeline = Vec::new();
@@ -58,7 +58,7 @@ impl Redis {
     fn used_memory(&mut self) -> io::Result<u64> {
         self.connection.get_mut().write_all(b"INFO memory\r\n")?;
         let mut used = None;
-        // The answer is a bulk string of lines, and ends with an empty one.
+        // The reply is a bulk string of lines, the last of which is empty.
         loop {
             let line = self.line()?;
             match line.strip_prefix("used_memory:") {

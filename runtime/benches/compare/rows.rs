@@ -1,4 +1,4 @@
-//! A million rows of one kind, the same ones on every side.
+//! Datasets of a million entries, identical for every competitor.
 
 use std::ops::Range;
 
@@ -6,7 +6,7 @@ use headcount::Presence;
 
 use crate::measure::now;
 
-/// What the rows are.
+/// The kind of entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Rows {
     /// Members of one set.
@@ -23,7 +23,7 @@ impl Rows {
     /// All kinds.
     pub(crate) const ALL: [Self; 4] = [Self::Members, Self::Fields, Self::Keys, Self::Spread];
 
-    /// As a table names them.
+    /// Its label in the result table.
     pub(crate) fn label(self) -> &'static str {
         match self {
             Self::Members => "a million set members",
@@ -43,12 +43,12 @@ impl Rows {
         }
     }
 
-    /// The kind that a flag is of.
+    /// The dataset that a flag selects.
     pub(crate) fn from_flag(flag: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|rows| rows.flag() == flag)
     }
 
-    /// The command that writes the `n`-th.
+    /// The Redis command that writes the `n`-th entry.
     pub(crate) fn command(self, n: u64) -> Vec<String> {
         let player = format!("player-{n}");
         match self {
@@ -59,7 +59,7 @@ impl Rows {
         }
     }
 
-    /// Writes some of them.
+    /// Writes a range of the entries.
     pub(crate) fn write(self, presence: &impl Presence, some: Range<u64>) {
         for n in some {
             let player = format!("player-{n}");

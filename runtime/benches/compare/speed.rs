@@ -1,9 +1,8 @@
-//! Common operations, awaited one after the other: Colyseus' `LocalPresence` in Node beside ours, from 1, 2 and 8
-//! threads.
+//! Throughput of common sequential operations: Colyseus' `LocalPresence` in Node, and ours from 1, 2 and 8 threads.
 //!
-//! Both sides do the same: the same names and values, 4,096 of them in turn, a subscriber that hears each message.
-//! Rounds alternate between the sides, so that the machine's moods hit all, and are as long as it takes to be measured;
-//! the medians are told. Threads work each on keys of their own, or all on one key.
+//! Both sides use the same 4,096 names and values, and a subscriber that receives each message. Rounds alternate
+//! between the sides, so that machine noise affects both, and are long enough to measure. Medians are reported. Threads
+//! use either separate keys or one shared key.
 
 use std::cell::RefCell;
 use std::hint::black_box;
@@ -23,7 +22,7 @@ const PLAYERS: usize = 4096;
 const FEW: usize = 16;
 /// Members of the set that is listed.
 const LISTED: usize = 1000;
-/// How long a round takes at least.
+/// The minimum duration of a round.
 const ROUND: Duration = Duration::from_millis(40);
 
 #[derive(Debug, Clone, Copy)]
@@ -66,7 +65,7 @@ impl Operation {
         }
     }
 
-    /// As the script in Node knows it.
+    /// Its name in the Node script.
     fn word(self) -> &'static str {
         match self {
             Self::Hset => "hset",
@@ -82,7 +81,7 @@ impl Operation {
     }
 }
 
-/// What the threads of a column work on.
+/// Whether the threads of a column share a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Keys {
     Own,
@@ -132,7 +131,7 @@ fn line(operation: Operation, colyseus: Option<&RefCell<Colyseus>>) -> String {
 /// Rounds of one contender.
 struct Series<'a> {
     threads: u64,
-    /// Runs so many operations on each thread.
+    /// Runs the given number of operations on each thread.
     round: Box<dyn FnMut(u64) -> Duration + 'a>,
     count: u64,
     rates: Vec<f64>,
@@ -158,12 +157,12 @@ impl<'a> Series<'a> {
     }
 }
 
-/// What one thread does.
+/// The state of one benchmark thread.
 struct Player {
     presence: LocalPresence,
-    /// Of the hash, the set and the topic.
+    /// The name of the hash, the set and the topic.
     room: String,
-    /// Of strings and counters.
+    /// The keys of strings and counters.
     keys: Vec<String>,
     /// Fields and members.
     names: Vec<String>,
@@ -171,7 +170,7 @@ struct Player {
     subscription: Arc<Mutex<Subscription>>,
 }
 
-/// A presence, and what its threads do with it.
+/// Creates a presence and one worker for each thread.
 fn players(operation: Operation, threads: usize, keys: Keys) -> Vec<Player> {
     let presence = LocalPresence::new();
     let subscribe = |room: &str| Arc::new(Mutex::new(now(presence.subscribe(room)).expect("a subscription")));
@@ -271,6 +270,6 @@ impl Player {
 /// Awaits `count` calls, one after the other.
 async fn each<T>(count: usize, call: impl AsyncFn(usize) -> Result<T, headcount::Error>) {
     for n in 0..count {
-        black_box(call(n).await.expect("an answer"));
+        black_box(call(n).await.expect("a reply"));
     }
 }

@@ -1,16 +1,16 @@
-//! What the benchmarks measure with: futures that are ready, medians, this process's memory, nodes on loopback.
+//! Measurement helpers: ready futures, medians, process memory and nodes on loopback.
 //!
-//! It decides how a number is taken; what is measured, and how it is told, is each benchmark's own.
+//! Each benchmark decides what it measures and how it reports it.
 
 use std::time::Duration;
 
 use futures::FutureExt;
 use headcount::{Config, Key, Node};
 
-/// Rounds of which the median counts.
+/// The number of rounds from which the median is taken.
 pub(crate) const ROUNDS: usize = 7;
 
-/// Rows in the large states.
+/// The number of entries in the large datasets.
 pub(crate) const MILLION: u64 = 1_000_000;
 
 /// Runs a future that never waits.
@@ -23,20 +23,19 @@ pub(crate) fn millions(operations: u64, elapsed: Duration) -> f64 {
     operations as f64 / elapsed.as_secs_f64() / 1e6
 }
 
-/// The middle one.
+/// The median of the values.
 pub(crate) fn median(mut rates: Vec<f64>) -> f64 {
     rates.sort_by(f64::total_cmp);
     rates[rates.len() / 2]
 }
 
-/// Bytes of this process that are in memory.
+/// The resident memory of this process, in bytes.
 pub(crate) fn resident() -> u64 {
     let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
     statm.split(' ').nth(1).and_then(|pages| pages.parse::<u64>().ok()).unwrap_or(0) * 4096
 }
 
-/// What this executable prints when it is run again with `flag`: a measurement in a process of its own, so that nothing
-/// else counts.
+/// Runs this executable again with `flag` and returns its output, which isolates a measurement in its own process.
 pub(crate) fn alone(flag: &str) -> String {
     let output = std::env::current_exe().and_then(|exe| std::process::Command::new(exe).arg(flag).output());
     let output = output.expect("this executable can be run again");
@@ -44,12 +43,12 @@ pub(crate) fn alone(flag: &str) -> String {
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
-/// A node on a port of the system's choice, as soon as it listens.
+/// Starts a node on an ephemeral port, and returns as soon as it listens.
 pub(crate) async fn start(name: &str, seed: Option<&Node>) -> Node {
     start_with(name, seed, None).await
 }
 
-/// The same with a key.
+/// The same, with an optional cluster key.
 pub(crate) async fn start_with(name: &str, seed: Option<&Node>, key: Option<&Key>) -> Node {
     let mut config = Config::default();
     config.name = Some(name.to_owned());

@@ -1,5 +1,5 @@
-//! What commands do there beside what every backend answers (`tests/conformance`): other programs, ways in,
-//! connections.
+//! Command behaviour that is specific to Redis: other clients, ways to connect, and blocked connections.
+//! `tests/conformance` covers what all backends share.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use headcount::{Ack, Error, Event, Import, LocalPresence, Presence, RedisClients
 use crate::server::{DEADLINE, Server, next};
 
 #[tokio::test]
-async fn a_type_that_another_program_made_is_named() {
+async fn a_foreign_key_type_is_named_in_the_error() {
     let server = Server::start().await;
     let redis = server.presence("a").await;
     server.other(&["ZADD", "ranks", "1", "alice"]).await;
@@ -19,7 +19,7 @@ async fn a_type_that_another_program_made_is_named() {
 }
 
 #[tokio::test]
-async fn other_programs_see_plain_keys_and_a_prefix_keeps_two_deployments_apart() {
+async fn other_clients_see_plain_keys_and_a_prefix_isolates_deployments() {
     let server = Server::start().await;
     let plain = server.presence("a").await;
     let apart = server.options().key_prefix("eu[1]:").connect().await.unwrap();
@@ -47,7 +47,7 @@ async fn other_programs_see_plain_keys_and_a_prefix_keeps_two_deployments_apart(
 }
 
 #[tokio::test]
-async fn a_unix_socket_a_database_and_clients_of_the_caller_s_are_ways_in() {
+async fn connects_by_unix_socket_database_number_and_supplied_clients() {
     let server = Server::start().await;
     let by_socket = RedisPresence::builder().unix_socket(server.socket()).database(3).connect().await.unwrap();
     by_socket.set("k", "in 3").await.unwrap();
@@ -62,7 +62,7 @@ async fn a_unix_socket_a_database_and_clients_of_the_caller_s_are_ways_in() {
 }
 
 #[tokio::test]
-async fn what_redis_cannot_promise_is_an_error_that_names_the_backend_and_writes_nothing() {
+async fn an_unsupported_guarantee_is_a_backend_error_and_writes_nothing() {
     let server = Server::start().await;
     let redis = server.presence("a").await;
     for ack in [Ack::Peers(1), Ack::Majority, Ack::All] {
@@ -77,7 +77,7 @@ async fn what_redis_cannot_promise_is_an_error_that_names_the_backend_and_writes
 }
 
 #[tokio::test]
-async fn a_blocked_pop_gets_what_is_pushed_later_and_one_that_is_dropped_takes_nothing() {
+async fn a_blocked_pop_gets_a_later_push_and_a_cancelled_pop_takes_nothing() {
     let server = Server::start().await;
     let redis = server.presence("a").await;
     let waiting = tokio::spawn({
@@ -92,7 +92,7 @@ async fn a_blocked_pop_gets_what_is_pushed_later_and_one_that_is_dropped_takes_n
         assert!(dropped.is_err());
         redis.rpush("jobs", "two").await.unwrap();
         let popped = redis.blpop("jobs", DEADLINE).await.unwrap();
-        assert_eq!(popped, Some(("jobs".into(), "two".into())), "nothing is lost with a pop that was given up");
+        assert_eq!(popped, Some(("jobs".into(), "two".into())), "a cancelled pop loses nothing");
     }
     assert_eq!(redis.llen("jobs").await, Ok(0));
 }
@@ -111,9 +111,9 @@ async fn commands_with_as_many_values_as_the_cap_allows_work() {
     assert_eq!(redis.del(&many).await, Ok(0));
 }
 
-/// RESP3 answers with sets and maps where RESP2 has arrays.
+/// RESP3 replies with sets and maps where RESP2 has arrays.
 #[tokio::test]
-async fn every_shape_of_an_answer_is_understood_in_both_protocols() {
+async fn every_reply_type_is_parsed_in_resp2_and_resp3() {
     let server = Server::start().await;
     for protocol in ["resp2", "resp3"] {
         let url = format!("redis://127.0.0.1:{}/0?protocol={protocol}", server.port);

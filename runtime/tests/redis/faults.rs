@@ -1,4 +1,4 @@
-//! What can happen to a Redis, and to the way there.
+//! Failures of Redis and of the connection to it.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener};
@@ -12,14 +12,14 @@ use crate::ports::free_port;
 use crate::proxy::Proxy;
 use crate::server::{DEADLINE, Server, next, until};
 
-/// The words of a backend's error.
+/// The message of a backend error.
 fn message(error: Error) -> String {
     let Error::Backend { backend: "redis", message } = error else { panic!("{error:?}") };
     message
 }
 
 #[tokio::test]
-async fn without_a_redis_connecting_fails_at_once_and_says_where_it_looked() {
+async fn connecting_without_redis_fails_at_once_and_names_the_address() {
     let port = free_port();
     let error = RedisPresence::builder().host("127.0.0.1", port).connect().await.unwrap_err();
     let message = message(error);
@@ -32,7 +32,7 @@ async fn without_a_redis_connecting_fails_at_once_and_says_where_it_looked() {
 }
 
 #[tokio::test]
-async fn who_is_told_to_wait_connects_when_the_redis_comes() {
+async fn wait_for_redis_connects_when_redis_starts() {
     let port = free_port();
     let waiting = RedisPresence::builder().host("127.0.0.1", port).wait_for_redis(DEADLINE).connect();
     let waiting = tokio::spawn(waiting);
@@ -43,7 +43,7 @@ async fn who_is_told_to_wait_connects_when_the_redis_comes() {
 }
 
 #[tokio::test]
-async fn a_wrong_password_is_an_error_at_once_even_for_who_waits() {
+async fn a_wrong_password_fails_at_once_despite_wait_for_redis() {
     let server = Server::start_with(&["--requirepass", "secret"]).await;
     for options in [server.options(), server.options().password("wrong")] {
         let options = options.wait_for_redis(DEADLINE * 10);
@@ -57,7 +57,7 @@ async fn a_wrong_password_is_an_error_at_once_even_for_who_waits() {
 }
 
 #[tokio::test]
-async fn a_database_that_is_not_there_is_an_error_at_once_even_for_who_waits() {
+async fn a_missing_database_fails_at_once_despite_wait_for_redis() {
     let server = Server::start().await;
     let options = server.options().database(16).wait_for_redis(DEADLINE * 10);
     let connected = tokio::time::timeout(DEADLINE, options.connect()).await.expect("it does not wait");
@@ -66,7 +66,7 @@ async fn a_database_that_is_not_there_is_an_error_at_once_even_for_who_waits() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_redis_that_is_killed_and_comes_back_empty_has_what_is_owned_again_and_carries_messages() {
+async fn owned_entries_and_subscriptions_are_restored_after_an_empty_restart() {
     let mut server = Server::start().await;
     let options = server.options().name("a").command_timeout(Duration::from_millis(500));
     let a = options.connect().await.unwrap();
@@ -107,7 +107,7 @@ async fn a_redis_that_is_killed_and_comes_back_empty_has_what_is_owned_again_and
     let gone = a.set("k", "v").await;
     assert!(matches!(gone, Err(Error::Backend { .. })), "{gone:?}");
     server.start_again().await;
-    until("what is owned is there again", || async {
+    until("owned entries are restored", || async {
         let mut lobby = b.smembers("lobby").await.map(|members| members.to_vec()).unwrap_or_default();
         lobby.sort();
         lobby == ["alice", "bob"]
@@ -124,7 +124,7 @@ async fn a_redis_that_is_killed_and_comes_back_empty_has_what_is_owned_again_and
     session.hset("at", "carol", "elsewhere").await.unwrap();
     server.kill();
     server.start_again().await;
-    until("what was written since comes back after a second time", || async {
+    until("later writes are restored after a second restart", || async {
         b.get("players").await.is_ok_and(|players| players.is_some_and(|players| players == "42"))
             && b.hget("at", "carol").await.is_ok_and(|at| at.is_some_and(|at| at == "elsewhere"))
     })
@@ -137,7 +137,7 @@ async fn a_redis_that_is_killed_and_comes_back_empty_has_what_is_owned_again_and
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_redis_makes_calls_fail_in_time_and_costs_nobody_what_is_owned() {
+async fn a_slow_redis_times_calls_out_and_loses_no_owned_entries() {
     let server = Server::start().await;
     let a = server.options().name("a").command_timeout(Duration::from_millis(200)).connect().await.unwrap();
     let b = server.options().name("b").command_timeout(Duration::from_millis(200)).connect().await.unwrap();
@@ -147,12 +147,12 @@ async fn a_slow_redis_makes_calls_fail_in_time_and_costs_nobody_what_is_owned() 
     let message = message(a.get("k").await.unwrap_err());
     assert!(message.contains("has not answered within 200ms (command_timeout)"), "{message}");
     until("it serves again", || async { a.get("k").await.is_ok() }).await;
-    until("both own what they had", || async { a.scard("lobby").await == Ok(2) }).await;
+    until("both nodes' owned entries are present", || async { a.scard("lobby").await == Ok(2) }).await;
     b.owned().sadd("lobby", "carol").await.unwrap();
     assert_eq!(a.scard("lobby").await, Ok(3));
 }
 
-/// A server that takes whatever a connection begins with, and refuses every command after it with these words.
+/// A mock server that accepts the connection setup, and then rejects every command with the given error.
 fn refusing(words: &'static str) -> u16 {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -178,7 +178,7 @@ fn refusing(words: &'static str) -> u16 {
 }
 
 #[tokio::test]
-async fn a_redis_that_cannot_be_worked_with_says_why_and_what_to_do() {
+async fn an_unusable_redis_is_reported_with_the_cause_and_the_remedy() {
     let cluster = "Redis Cluster, whose protocol headcount does not speak; give the address of a single Redis";
     let table = [
         ("MOVED 3999 127.0.0.1:6381", cluster),
@@ -190,7 +190,7 @@ async fn a_redis_that_cannot_be_worked_with_says_why_and_what_to_do() {
         ("NOPERM this user has no permissions to run the 'eval' command", "what its ACL lets the user do"),
         ("OOM command not allowed when used memory > 'maxmemory'.", "it has reached its maxmemory"),
         ("NOIDEA what to do", "the command was not carried out"),
-        // As Redis 6.2 tells of a command in a script.
+        // How Redis 6.2 reports a failed command in a script.
         (
             "ERR Error running script (call to f_1): @user_script:1: @user_script: 1: -OOM command not allowed",
             "it has reached its maxmemory",
@@ -204,17 +204,17 @@ async fn a_redis_that_cannot_be_worked_with_says_why_and_what_to_do() {
 }
 
 #[tokio::test]
-async fn who_is_answered_by_nobody_hears_so_when_connecting_has_taken_its_time() {
+async fn connecting_to_a_silent_server_times_out() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let port = listener.local_addr().unwrap().port();
     let options = RedisPresence::builder().host("127.0.0.1", port).connect_timeout(Duration::from_millis(100));
-    let connected = tokio::time::timeout(DEADLINE, options.connect()).await.expect("it ends by itself");
+    let connected = tokio::time::timeout(DEADLINE, options.connect()).await.expect("it times out");
     let message = message(connected.unwrap_err());
     assert!(message.contains("cannot be reached") && message.contains("timed out"), "{message}");
 }
 
 #[tokio::test]
-async fn a_user_without_scripts_a_full_redis_and_a_replica_are_told_by_the_real_one_too() {
+async fn real_acl_maxmemory_and_replica_errors_are_explained() {
     let server = Server::start().await;
     server.other(&["ACL", "SETUSER", "reader", "on", ">pw", "~*", "&*", "+@all", "-@scripting"]).await;
     let error = server.options().user("reader").password("pw").connect().await.unwrap_err();
@@ -237,18 +237,18 @@ async fn a_user_without_scripts_a_full_redis_and_a_replica_are_told_by_the_real_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_redis_that_forgets_its_scripts_or_has_its_password_changed_is_told_them_again_or_says_so() {
+async fn flushed_scripts_are_reloaded_and_a_changed_password_is_reported() {
     let server = Server::start().await;
     let a = server.options().name("a").command_timeout(Duration::from_millis(500)).connect().await.unwrap();
     a.owned().sadd("lobby", "alice").await.unwrap();
     server.other(&["SCRIPT", "FLUSH"]).await;
     assert_eq!(a.owned().sadd("lobby", "bob").await, Ok(1));
-    // With the password the connections go, and come back only to be refused.
+    // Set a password and close the connections, so that reconnects are rejected.
     server.other(&["CONFIG", "SET", "requirepass", "new"]).await;
     let client = redis::Client::open(format!("redis://:new@127.0.0.1:{}", server.port)).unwrap();
     let mut admin = client.get_multiplexed_async_connection().await.unwrap();
     redis::cmd("CLIENT").arg("KILL").arg("TYPE").arg("normal").exec_async(&mut admin).await.unwrap();
-    until("it says why", || async {
+    until("the error names the cause", || async {
         let told = a.get("k").await.map_err(message);
         told.is_err_and(|told| told.contains("NOAUTH") && told.contains("check user and password"))
     })
@@ -258,7 +258,7 @@ async fn a_redis_that_forgets_its_scripts_or_has_its_password_changed_is_told_th
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_redis_that_has_become_a_replica_is_left_for_the_one_to_which_its_address_leads_now() {
+async fn a_demoted_primary_is_left_for_the_new_one_at_the_same_address() {
     let (old, new) = (Server::start().await, Server::start().await);
     let proxy = Proxy::before(&old).await;
     let client = redis::Client::open(("127.0.0.1", proxy.port)).unwrap();
@@ -279,22 +279,22 @@ async fn a_redis_that_has_become_a_replica_is_left_for_the_one_to_which_its_addr
     );
     assert!(a.get("k").await.is_ok(), "a replica can be read");
     proxy.lead_to(&new);
-    until("it writes where the address leads now", || async { a.sadd("k", "v").await.is_ok() }).await;
-    until("its owned rows are there", || async { b.scard("lobby").await == Ok(1) }).await;
+    until("it writes to the new primary", || async { a.sadd("k", "v").await.is_ok() }).await;
+    until("its owned entries are restored", || async { b.scard("lobby").await == Ok(1) }).await;
     b.rpush("jobs", "three").await.unwrap();
     assert_eq!(a.blpop("jobs", DEADLINE).await, Ok(Some(("jobs".into(), "three".into()))));
     until("it publishes there too", || async { a.publish("t", "m").await == Ok(1) }).await;
     assert!(matches!(next(&mut heard).await, Some(Event::Message { .. })));
 }
 
-/// What one writer believes of its own field.
+/// What one writer knows about its own field.
 struct Believed {
     acknowledged: i64,
     tried: i64,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn under_load_nothing_that_was_acknowledged_as_owned_is_lost_with_the_data_of_the_redis() {
+async fn acknowledged_owned_writes_survive_redis_data_loss_under_load() {
     const WRITERS: usize = 16;
     let mut server = Server::start().await;
     let options = server.options().name("a").command_timeout(Duration::from_millis(500));
@@ -322,7 +322,7 @@ async fn under_load_nothing_that_was_acknowledged_as_owned_is_lost_with_the_data
         let (a, stopped) = (a.clone(), stopped.clone());
         async move {
             while !*stopped.borrow() {
-                // While there is no Redis it fails.
+                // This fails while Redis is down.
                 let _ = a.publish("news", "n").await;
             }
         }
@@ -342,7 +342,7 @@ async fn under_load_nothing_that_was_acknowledged_as_owned_is_lost_with_the_data
         server.kill();
         server.start_again().await;
     }
-    until("everything is there again", || async { b.hlen("scores").await == Ok(WRITERS) }).await;
+    until("all entries are restored", || async { b.hlen("scores").await == Ok(WRITERS) }).await;
     stop.send(true).unwrap();
     let mut failures = 0;
     let mut beliefs = Vec::new();
@@ -355,23 +355,23 @@ async fn under_load_nothing_that_was_acknowledged_as_owned_is_lost_with_the_data
     assert!(failures > 0, "some of the load met an outage");
     for (writer, Believed { acknowledged, tried }) in beliefs.into_iter().enumerate() {
         let field = format!("w{writer}");
-        until("what is there was acknowledged, or tried after that", || async {
+        until("the stored value is the acknowledged one or a later attempt", || async {
             let there = b.hget("scores", &field).await.unwrap().map(|there| String::from_utf8(there.to_vec()).unwrap());
             there.is_some_and(|there| (acknowledged..=tried).contains(&there.parse().unwrap()))
         })
         .await;
     }
     until("b is subscribed again", || async { a.publish("news", "last").await.is_ok_and(|heard| heard > 0) }).await;
-    // Gaps of the outages and of a queue that nobody emptied meanwhile may have become one.
+    // Gaps from the outages and from queue overflow may have been merged into one.
     let mut gaps = 0;
     loop {
-        match next(&mut heard).await.expect("the subscription goes on") {
+        match next(&mut heard).await.expect("the subscription continues") {
             Event::Message { payload, .. } if payload == "last" => break,
             Event::Gap { .. } => gaps += 1,
             _ => {}
         }
     }
-    assert!(gaps > 0, "messages were lost without a word");
+    assert!(gaps > 0, "messages were lost without a gap event");
     b.rpush("jobs", "after").await.unwrap();
     assert_eq!(popping.await.unwrap(), "after", "a blocked pop that is tried again waits on the new Redis");
 }
@@ -389,9 +389,9 @@ async fn who_is_told_to_wait_waits_while_a_redis_is_loading_its_data() {
     assert_eq!(presence.incr("n").await, Ok(1));
 }
 
-/// A Redis closes connections on which nothing is asked (`timeout`), and so do firewalls.
+/// Redis closes idle connections (`timeout`), and so do firewalls.
 #[tokio::test]
-async fn connections_that_are_closed_because_they_are_idle_are_made_again_before_somebody_needs_them() {
+async fn idle_connections_that_are_closed_are_reopened_before_use() {
     let server = Server::start().await;
     let [data, publish] = [Proxy::before(&server).await, Proxy::before(&server).await];
     let client = |proxy: &Proxy| redis::Client::open(("127.0.0.1", proxy.port)).unwrap();
@@ -400,7 +400,7 @@ async fn connections_that_are_closed_because_they_are_idle_are_made_again_before
         subscribe: redis::Client::open(("127.0.0.1", server.port)).unwrap(),
         data: client(&data),
     };
-    // Without heartbeats in between.
+    // A long lease, so that no heartbeats are sent.
     let redis = server.options().lease(Duration::from_hours(1)).clients(clients).connect().await.unwrap();
     let mut heard = redis.subscribe("t").await.unwrap();
     for n in 1..=5 {
@@ -432,7 +432,7 @@ async fn a_node_of_a_redis_cluster_is_refused_even_when_it_has_all_slots() {
 }
 
 #[tokio::test]
-async fn a_password_with_any_characters_is_taken_by_itself_and_an_address_that_it_breaks_says_how_to_write_it() {
+async fn any_password_works_and_an_unescaped_one_in_a_url_is_explained() {
     let password = "p#a/s?s%41w@rd";
     let server = Server::start_with(&["--requirepass", password]).await;
     let presence = server.options().password(password).connect().await.unwrap();
@@ -460,7 +460,7 @@ async fn a_password_with_any_characters_is_taken_by_itself_and_an_address_that_i
 }
 
 #[tokio::test]
-async fn settings_say_where_a_redis_is() {
+async fn settings_select_the_redis_to_connect_to() {
     let server = Server::start().await;
     server.other(&["SET", "here", "0"]).await;
     let settings = format!(

@@ -1,4 +1,4 @@
-//! Copying a Redis: what comes along, what is refused, and an import that is cut off.
+//! Importing from Redis: what is copied, what is rejected, and interrupted imports.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,7 +19,7 @@ pub(crate) async fn run(import: &Import, into: &impl Presence) -> ImportReport {
     import.run(into, |_| {}).await.unwrap()
 }
 
-/// Runs commands in one go.
+/// Runs commands in one pipeline.
 async fn write(server: &Server, commands: impl IntoIterator<Item = Vec<Vec<u8>>>) {
     let client = redis::Client::open(("127.0.0.1", server.port)).unwrap();
     let mut connection = client.get_multiplexed_async_connection().await.unwrap();
@@ -34,7 +34,7 @@ fn words(words: &[&[u8]]) -> Vec<Vec<u8>> {
     words.iter().map(|word| word.to_vec()).collect()
 }
 
-/// What a presence or a Redis has under a key, however it answers.
+/// The content of a key, in a comparable order.
 async fn content(of: &impl Presence, key: &[u8], kind: Type) -> Vec<Bytes> {
     match kind {
         Type::String => of.get(key).await.unwrap().into_iter().collect(),
@@ -52,7 +52,7 @@ async fn content(of: &impl Presence, key: &[u8], kind: Type) -> Vec<Bytes> {
 }
 
 #[tokio::test]
-async fn every_type_comes_with_its_bytes_its_order_and_its_deadline() {
+async fn every_type_is_copied_with_its_bytes_order_and_ttl() {
     let server = Server::start().await;
     let binary: Vec<u8> = (0..=255).collect();
     let many: Vec<Vec<u8>> = (0..250).map(|n: u32| n.to_string().into_bytes()).collect();
@@ -93,8 +93,8 @@ async fn every_type_comes_with_its_bytes_its_order_and_its_deadline() {
     ];
     for (key, kind) in keys {
         assert_eq!(content(&into, key, kind).await, content(&there, key, kind).await, "{}", key.escape_ascii());
-        // Asked first here: what is left there is then less by what asking takes, and more by at most the second
-        // rounded up.
+        // Read the copy's TTL first. The source's is then lower by the time between the reads, and higher by at most
+        // the second that is rounded up.
         let here = into.ttl(key).await.unwrap();
         match (here, there.ttl(key).await.unwrap()) {
             (Ttl::Remaining(here), Ttl::Remaining(there)) => {
@@ -107,7 +107,7 @@ async fn every_type_comes_with_its_bytes_its_order_and_its_deadline() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_taken_is_counted_by_its_reason_and_the_rest_is_taken() {
+async fn rejected_keys_are_counted_by_reason_and_the_rest_is_copied() {
     let server = Server::start().await;
     let long = [b'k'; 65];
     let large = [b'v'; 2049];
@@ -128,7 +128,7 @@ async fn what_cannot_be_taken_is_counted_by_its_reason_and_the_rest_is_taken() {
     let dry = import(&server).dry_run(|_| {}).await.unwrap();
     let into = LocalPresence::new();
     let report = run(&import(&server), &into).await;
-    assert_eq!(dry, report, "a dry run tells what a run into an empty presence does");
+    assert_eq!(dry, report, "a dry run reports the same as a run into an empty presence");
     let refused: Vec<(&Refusal, u64)> =
         report.refused.iter().map(|(reason, refused)| (reason, refused.count)).collect();
     let of = |kind: &str| Refusal::ForeignType(kind.to_owned());
@@ -147,7 +147,7 @@ async fn what_cannot_be_taken_is_counted_by_its_reason_and_the_rest_is_taken() {
 }
 
 #[tokio::test]
-async fn sorted_sets_of_whole_numbers_become_hashes_when_they_are_asked_for() {
+async fn sorted_sets_with_integer_scores_become_hashes_on_request() {
     let server = Server::start().await;
     for [key, score] in [["wins", "-3"], ["times", "1.5"], ["endless", "inf"]] {
         server.other(&["ZADD", key, "1e17", "bob", score, "ann"]).await;
@@ -173,7 +173,7 @@ async fn a_second_run_adds_what_is_missing_and_doubles_nothing() {
         server.other(command).await;
     }
     let into = LocalPresence::new();
-    // As an import leaves it that was cut off in the middle of each.
+    // The state after an import that was interrupted in the middle of each key.
     into.rpush("list", ["a", "b"]).await.unwrap();
     into.sadd("set", "b").await.unwrap();
     into.hset("hash", "g", "2").await.unwrap();
@@ -189,7 +189,7 @@ async fn a_second_run_adds_what_is_missing_and_doubles_nothing() {
 }
 
 #[tokio::test]
-async fn what_the_presence_has_under_a_key_is_not_overwritten_unless_that_is_asked_for() {
+async fn existing_keys_are_overwritten_only_on_request() {
     let server = Server::start().await;
     let commands: [&[&str]; 6] = [
         &["SET", "string", "theirs"],
@@ -223,7 +223,7 @@ async fn what_the_presence_has_under_a_key_is_not_overwritten_unless_that_is_ask
 }
 
 #[tokio::test]
-async fn a_pattern_and_a_prefix_choose_keys_and_records_of_owners_stay_behind() {
+async fn a_pattern_and_a_prefix_select_keys_and_ownership_records_are_skipped() {
     let server = Server::start().await;
     let prefixed = server.options().name("a").key_prefix("game*").connect().await.unwrap();
     prefixed.owned().sadd("room:1", "alice").await.unwrap();
@@ -242,7 +242,7 @@ async fn a_pattern_and_a_prefix_choose_keys_and_records_of_owners_stay_behind() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ten_thousand_keys_come_across_an_import_that_was_dropped_in_the_middle() {
+async fn a_cancelled_import_of_ten_thousand_keys_can_be_resumed() {
     let server = Server::start().await;
     let lists = (0..10_000_u32).map(|n| {
         let n = n.to_string().into_bytes();
@@ -260,7 +260,7 @@ async fn ten_thousand_keys_come_across_an_import_that_was_dropped_in_the_middle(
             if report.copied() >= 4000 && let Some(half) = half.take() {
                 half.send(()).unwrap();
             }
-        }) => panic!("it was not cut off: {report:?}"),
+        }) => panic!("it was not interrupted: {report:?}"),
     }
     let report = run(&import, &into).await;
     assert_eq!((report.seen(), report.total), (10_000, Some(10_000)));
@@ -271,7 +271,7 @@ async fn ten_thousand_keys_come_across_an_import_that_was_dropped_in_the_middle(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_redis_that_dies_in_the_middle_ends_the_import_with_words_and_what_was_done() {
+async fn a_redis_crash_ends_the_import_with_an_error_and_a_report() {
     let mut server = Server::start().await;
     write(&server, (0..5000_u32).map(|n| words(&[b"SET", n.to_string().as_bytes(), b"v"]))).await;
     let into = LocalPresence::new();
@@ -297,7 +297,7 @@ async fn a_redis_that_dies_in_the_middle_ends_the_import_with_words_and_what_was
 }
 
 #[tokio::test]
-async fn a_presence_that_takes_no_more_ends_the_import() {
+async fn a_closed_target_ends_the_import() {
     let server = Server::start().await;
     server.other(&["SET", "k", "v"]).await;
     let into = headcount::Node::builder("a").listen("127.0.0.1:0").start().await.unwrap();

@@ -1,5 +1,4 @@
-//! Colyseus' own `RedisPresence` and ours on one Redis: what one writes the other reads, and each hears the other's
-//! messages.
+//! Colyseus' `RedisPresence` and ours on one Redis: each reads the other's writes and receives the other's messages.
 //!
 //! `./test` installs the npm package, pinned, below cargo's target directory and runs this; a plain `cargo test` says
 //! that it is ignored.
@@ -36,7 +35,7 @@ impl Colyseus {
         Self { process, questions, lines, heard: Vec::new() }
     }
 
-    /// What a method answers, as JSON; `question` is a list in JSON, the method first.
+    /// Calls a method and returns its result as JSON. The request is a JSON array that begins with the method's name.
     fn ask(&mut self, question: &str) -> String {
         writeln!(self.questions, "{question}").unwrap();
         loop {
@@ -138,13 +137,13 @@ async fn what_either_writes_the_other_reads() {
     assert_eq!(both, [r#""alice","bob""#; 2]);
     assert_eq!(ours.exists("string").await, Ok(0));
     ours.leave().await.unwrap();
-    assert_eq!(theirs.ask(r#"["smembers","set"]"#), r#"["alice"]"#, "what we owned left with us");
+    assert_eq!(theirs.ask(r#"["smembers","set"]"#), r#"["alice"]"#, "our owned entries were removed when we left");
     assert_eq!(theirs.ask(r#"["hgetall","hash"]"#), r#"{"n":"6"}"#);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs an npm package, which ./test installs"]
-async fn each_hears_the_other_s_messages_until_it_unsubscribes() {
+async fn each_receives_the_others_messages_until_it_unsubscribes() {
     let server = Server::start().await;
     let ours = server.presence("ours").await;
     let mut theirs = Colyseus::start(&server);
@@ -166,7 +165,7 @@ async fn each_hears_the_other_s_messages_until_it_unsubscribes() {
     assert_eq!(ours.channels(Some("to c*")).await.unwrap(), ["to colyseus"]);
     assert_eq!(theirs.ask(r#"["channels","to h*"]"#), r#"["to headcount"]"#);
 
-    // What is no JSON is dropped there with a warning, and what comes after it is heard.
+    // Colyseus drops invalid JSON with a warning, and still receives later messages.
     ours.publish("to colyseus", "no JSON").await.unwrap();
     ours.publish("to colyseus", "true").await.unwrap();
     assert_eq!(theirs.hear(), r#"{"heard":["to colyseus",true]}"#);

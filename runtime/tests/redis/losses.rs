@@ -1,4 +1,4 @@
-//! What a Redis loses or comes back without, and what is owned there after that.
+//! Restoring owned entries after Redis loses its data or restarts from an older snapshot.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,7 +10,7 @@ use crate::ownership::{sorted, swept};
 use crate::server::{DEADLINE, Server, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_redis_that_comes_back_with_older_data_gets_what_was_acknowledged_since() {
+async fn acknowledged_writes_are_restored_after_a_rollback() {
     let mut server = Server::start().await;
     let (a, b) = (server.presence("a").await, server.presence("b").await);
     let (mine, theirs) = (a.owned(), b.owned());
@@ -35,7 +35,7 @@ async fn a_redis_that_comes_back_with_older_data_gets_what_was_acknowledged_sinc
     a.expire("lobby", 1000).await.unwrap();
     server.kill();
     server.start_again().await;
-    until("all that was acknowledged is there", || async {
+    until("all acknowledged writes are restored", || async {
         let text = |value: Option<bytes::Bytes>| value.map(|value| String::from_utf8(value.to_vec()).unwrap());
         let field =
             async |key: &str, field: &str| text(b.hget(key, field).await.unwrap_or_default()).unwrap_or_default();
@@ -56,12 +56,12 @@ async fn a_redis_that_comes_back_with_older_data_gets_what_was_acknowledged_sinc
     let mut at = b.hgetall("at").await.unwrap();
     at.sort();
     let left = [("moved".into(), "b".into()), ("was-shared".into(), "old".into())];
-    assert_eq!(at, left, "a shared value stands");
+    assert_eq!(at, left, "a shared value is kept");
     assert_eq!(b.hget("clients", "r1").await.unwrap().unwrap(), "2");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_written_after_a_return_of_older_data_is_newer_than_all_before_it() {
+async fn writes_after_a_rollback_are_newer_than_all_earlier_ones() {
     let mut server = Server::start().await;
     let a = server.presence("a").await;
     let mine = a.owned();
@@ -82,7 +82,7 @@ async fn what_is_written_after_a_return_of_older_data_is_newer_than_all_before_i
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn under_load_an_older_redis_costs_nothing_that_was_acknowledged() {
+async fn a_rollback_under_load_loses_no_acknowledged_write() {
     let mut server = Server::start().await;
     let (a, b) = (server.presence("a").await, server.presence("b").await);
     for round in 0..4 {
@@ -108,7 +108,7 @@ async fn under_load_an_older_redis_costs_nothing_that_was_acknowledged() {
         server.start_again().await;
         is_over.store(true, Ordering::Relaxed);
         let acknowledged = writing.await.unwrap();
-        until("all that was acknowledged is there", || async {
+        until("all acknowledged writes are restored", || async {
             let Ok(there) = b.smembers("lobby").await else { return false };
             let there: std::collections::BTreeSet<_> = there.into_iter().collect();
             acknowledged.iter().all(|member| there.contains(member.as_bytes()))
@@ -118,23 +118,23 @@ async fn under_load_an_older_redis_costs_nothing_that_was_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_took_a_row_over_keeps_it_when_the_former_owner_has_not_heard_of_it() {
+async fn a_takeover_holds_even_if_the_former_owner_was_not_notified() {
     let server = Server::start().await;
     let a = Node::builder("a").redis(server.options()).start().await.unwrap();
     let b = server.presence("b").await;
     a.presence().owned().hset("at", "alice", "a").await.unwrap();
     b.owned().hset("at", "alice", "b").await.unwrap();
-    // As if an audit of a's came before the heartbeat with the word of it.
+    // Simulate an audit by a that runs before the heartbeat that reports the takeover.
     let lost = format!("headcount:lost:{}", server.origin("a").await.unwrap());
     server.other(&["DEL", &lost]).await;
-    until("a has looked", || async { a.stats().owned_rows == 0 }).await;
+    until("a has run its audit", || async { a.stats().owned_rows == 0 }).await;
     drop(b);
     swept(&server, 1).await;
-    assert_eq!(a.presence().exists("at").await, Ok(0), "it was nobody's any more");
+    assert_eq!(a.presence().exists("at").await, Ok(0), "it had no owner left");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_expired_does_not_come_back_with_its_key_and_what_was_counted_after_that_does() {
+async fn expired_entries_are_not_restored_but_later_writes_are() {
     let server = Server::start().await;
     let (a, b) = (server.presence("a").await, server.presence("b").await);
     let mine = a.owned();
@@ -150,7 +150,7 @@ async fn what_expired_does_not_come_back_with_its_key_and_what_was_counted_after
     mine.incrby("players", 2).await.unwrap();
     assert_eq!(server.other(&["HLEN", "headcount:rows:rooms"]).await, redis::Value::Int(0), "a dead record was kept");
     server.other(&["FLUSHALL"]).await;
-    until("a owns again what it had", || async { b.exists(["lobby", "players"]).await == Ok(2) }).await;
+    until("a's entries are restored", || async { b.exists(["lobby", "players"]).await == Ok(2) }).await;
     assert_eq!(b.get("players").await.unwrap().unwrap(), "2");
     assert_eq!(b.smembers("lobby").await.unwrap(), ["anew"]);
     assert_eq!(b.exists("rooms").await, Ok(0));
@@ -158,7 +158,7 @@ async fn what_expired_does_not_come_back_with_its_key_and_what_was_counted_after
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_value_and_what_others_counted_on_it_come_back_together_in_either_order() {
+async fn a_value_and_other_nodes_increments_are_restored_in_either_order() {
     let server = Server::start().await;
     for (first, second) in [("a", "b"), ("d", "c")] {
         let (a, b) = (server.presence(first).await, server.presence(second).await);
@@ -181,7 +181,7 @@ async fn a_value_and_what_others_counted_on_it_come_back_together_in_either_orde
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_two_writers_of_a_field_the_later_comes_back_though_the_former_had_not_heard_of_it() {
+async fn the_later_writer_of_a_field_wins_even_if_the_earlier_was_not_notified() {
     let server = Server::start().await;
     let (a, b) = (server.presence("a").await, server.presence("b").await);
     for round in 0..6 {
@@ -198,7 +198,7 @@ async fn of_two_writers_of_a_field_the_later_comes_back_though_the_former_had_no
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn another_program_s_type_costs_only_the_rows_that_it_stands_in_the_way_of() {
+async fn a_foreign_key_type_blocks_only_the_restore_of_that_key() {
     let server = Server::start().await;
     let a = Node::builder("a").redis(server.options()).start().await.unwrap();
     let mine = a.presence().owned();
@@ -208,17 +208,17 @@ async fn another_program_s_type_costs_only_the_rows_that_it_stands_in_the_way_of
     let script = "redis.call('FLUSHALL') redis.call('SET', 'lobby', 'x') redis.call('SET', 'players', 'many')";
     server.other(&["EVAL", script, "0"]).await;
     until("the rest is there", || async { mine.hlen("at").await == Ok(1) }).await;
-    until("what is lost is forgotten", || async { a.stats().owned_rows == 1 }).await;
+    until("the lost entries are no longer tracked", || async { a.stats().owned_rows == 1 }).await;
     assert_eq!(mine.get("lobby").await.unwrap().unwrap(), "x");
     assert_eq!(mine.get("players").await.unwrap().unwrap(), "many");
     assert_eq!(mine.sadd("another", "bob").await, Ok(1), "its lease is not lost over it");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_removal_while_a_node_writes_its_rows_again_is_not_undone() {
+async fn a_removal_during_a_restore_is_not_undone() {
     let server = Server::start().await;
     let a = server.presence("a").await;
-    // Whose lease is so long that it does not sweep before it has removed something.
+    // b's lease is so long that it does not sweep before its removal.
     let b = server.options().name("b").lease(DEADLINE).connect().await.unwrap();
     let many: Vec<String> = (0..10_000).map(|n| n.to_string()).collect();
     for key in ["lobby:1", "lobby:2", "lobby:3"] {
@@ -230,7 +230,7 @@ async fn a_removal_while_a_node_writes_its_rows_again_is_not_undone() {
     server.other(&["SADD", "headcount:dead", &origin]).await;
     until("a has another lease", || async { server.origin("a").await.is_some_and(|now| now != origin) }).await;
     assert_eq!(b.srem("z", "removed").await, Ok(1));
-    // On a busy machine the new lease expires too before all rows are written again.
+    // On a busy machine, the new lease also expires before all entries are restored.
     until("a writes under its lease", || async { a.owned().sadd("after", "all").await.is_ok() }).await;
     swept(&server, 2).await;
     server.beats("a").await;
@@ -238,7 +238,7 @@ async fn a_removal_while_a_node_writes_its_rows_again_is_not_undone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_key_comes_back_with_the_deadline_that_whoever_gave_it() {
+async fn a_key_is_restored_with_its_ttl_whoever_set_it() {
     let server = Server::start().await;
     let (a, b) = (server.presence("a").await, server.presence("b").await);
     let mine = a.owned();
@@ -255,7 +255,7 @@ async fn a_key_comes_back_with_the_deadline_that_whoever_gave_it() {
     b.persist("persisted").await.unwrap();
     server.beats("a").await;
     server.other(&["FLUSHALL"]).await;
-    until("a owns again what it had", || async { b.exists(keys).await == Ok(5) }).await;
+    until("a's entries are restored", || async { b.exists(keys).await == Ok(5) }).await;
     swept(&server, 2).await;
     for key in &keys[..4] {
         let ttl = b.ttl(*key).await.unwrap();
@@ -265,7 +265,7 @@ async fn a_key_comes_back_with_the_deadline_that_whoever_gave_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_key_of_several_owners_comes_back_with_its_latest_deadline_whoever_is_first() {
+async fn a_key_with_several_owners_is_restored_with_its_latest_ttl() {
     let server = Server::start().await;
     let (a, b) = (server.presence("a").await, server.presence("b").await);
     for round in 0..6 {
@@ -283,7 +283,7 @@ async fn a_key_of_several_owners_comes_back_with_its_latest_deadline_whoever_is_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_refused_command_did_not_take_away_is_still_owned() {
+async fn entries_stay_owned_after_a_rejected_command() {
     let server = Server::start().await;
     let a = server.presence("a").await;
     let mine = a.owned();
@@ -304,12 +304,12 @@ async fn what_a_refused_command_did_not_take_away_is_still_owned() {
     server.other(&words(allowed)).await;
     assert!(failures.iter().all(|failed| matches!(failed, Err(Error::Backend { .. }))), "{failures:?}");
     server.other(&["FLUSHALL"]).await;
-    until("all is there again", || async { a.exists(["lobby", "at", "leader"]).await == Ok(3) }).await;
+    until("all entries are restored", || async { a.exists(["lobby", "at", "leader"]).await == Ok(3) }).await;
     assert_eq!(a.hget("at", "alice").await.unwrap().unwrap(), "1");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_user_who_must_not_know_which_process_answers_still_hears_that_data_is_lost() {
+async fn data_loss_is_detected_without_permission_for_info() {
     let mut server = Server::start().await;
     let rights = ["ACL", "SETUSER", "default", "-info"];
     server.other(&rights).await;
@@ -321,17 +321,17 @@ async fn a_user_who_must_not_know_which_process_answers_still_hears_that_data_is
     server.kill();
     server.start_again().await;
     server.other(&rights).await;
-    until("moments have gone back", || async { a.scard("lobby").await == Ok(2) }).await;
+    until("the rollback is detected", || async { a.scard("lobby").await == Ok(2) }).await;
     server.other(&["FLUSHALL"]).await;
-    until("a owns again what it had", || async { a.scard("lobby").await == Ok(2) }).await;
+    until("a's entries are restored", || async { a.scard("lobby").await == Ok(2) }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_same_process_that_is_the_primary_again_with_older_data_is_noticed() {
+async fn a_rollback_is_detected_when_the_same_process_is_primary_again() {
     const AT_ONCE: [&str; 2] = ["--repl-diskless-sync-delay", "0"];
     for has_led in [false, true] {
         let (first, second) = (Server::start_with(&AT_ONCE).await, Server::start_with(&AT_ONCE).await);
-        // Nothing is heard of Redis on its own meanwhile.
+        // A long lease, so that no heartbeat contacts Redis meanwhile.
         let a = first.options().name("a").lease(DEADLINE).connect().await.unwrap();
         let mine = a.owned();
         mine.sadd("lobby", "old").await.unwrap();
@@ -343,7 +343,7 @@ async fn the_same_process_that_is_the_primary_again_with_older_data_is_noticed()
         first.follow(&second).await;
         first.lead().await;
         first.other(&["CLIENT", "KILL", "TYPE", "normal"]).await;
-        until("all that was acknowledged is there", || async {
+        until("all acknowledged writes are restored", || async {
             a.scard("lobby").await == Ok(2) && a.hexists("at", "alice").await == Ok(true)
         })
         .await;
@@ -352,7 +352,7 @@ async fn the_same_process_that_is_the_primary_again_with_older_data_is_noticed()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_two_users_who_must_not_know_which_process_answers_both_hear_that_data_is_lost() {
+async fn two_nodes_detect_data_loss_without_permission_for_info() {
     let mut server = Server::start().await;
     let rights = ["ACL", "SETUSER", "default", "-info"];
     server.other(&rights).await;
@@ -366,13 +366,13 @@ async fn of_two_users_who_must_not_know_which_process_answers_both_hear_that_dat
     server.kill();
     server.start_again().await;
     server.other(&rights).await;
-    until("all is there again", || async { a.scard("lobby").await == Ok(3) }).await;
+    until("all entries are restored", || async { a.scard("lobby").await == Ok(3) }).await;
     swept(&server, 2).await;
     assert_eq!(sorted(&b, "lobby").await, ["a after", "a before", "b after"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn users_of_whom_one_must_not_know_which_process_answers_keep_their_leases() {
+async fn nodes_keep_their_leases_when_only_one_may_call_info() {
     let server = Server::start().await;
     server.other(&["ACL", "SETUSER", "blind", "on", ">p", "~*", "&*", "+@all", "-info"]).await;
     let a = server.presence("a").await;
@@ -389,7 +389,7 @@ async fn users_of_whom_one_must_not_know_which_process_answers_keep_their_leases
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_granted_after_a_return_of_older_data_stands_when_the_former_owner_comes_back() {
+async fn writes_after_a_rollback_survive_the_former_owners_return() {
     let mut server = Server::start().await;
     let user = ["ACL", "SETUSER", "a", "on", ">p", "~*", "&*", "+@all"];
     server.other(&user).await;
@@ -408,9 +408,9 @@ async fn what_was_granted_after_a_return_of_older_data_stands_when_the_former_ow
     assert_eq!(b.set_nx("lock", "b").await, Ok(true), "nobody has it");
     b.hset("at", "alice", "b").await.unwrap();
     b.owned().hincrby("at", "counted", 2).await.unwrap();
-    // Until now a's user was not known there.
+    // Until now, a could not log in because its user did not exist.
     server.other(&user).await;
-    until("a has written again what it had", || async { b.sismember("lobby", "alice").await == Ok(true) }).await;
+    until("a's entries are restored", || async { b.sismember("lobby", "alice").await == Ok(true) }).await;
     swept(&server, 2).await;
     server.beats("a").await;
     assert_eq!(b.get("lock").await.unwrap().unwrap(), "b");
@@ -418,14 +418,14 @@ async fn what_was_granted_after_a_return_of_older_data_stands_when_the_former_ow
     assert_eq!(
         b.hget("at", "counted").await.unwrap().unwrap(),
         "2",
-        "b's stays, and what a had made of it before is older"
+        "b's increment is kept, because a's write is older"
     );
     a.leave().await.unwrap();
     assert_eq!(b.get("lock").await.unwrap().unwrap(), "b", "it was not a's any more");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_file_that_brings_a_node_s_own_former_lease_back_does_not_lock_it_out() {
+async fn a_node_is_not_locked_out_by_its_own_lease_from_a_snapshot() {
     let mut server = Server::start().await;
     let a = server.options().name("a").lease(DEADLINE * 10).connect().await.unwrap();
     a.owned().sadd("lobby", "alice").await.unwrap();
@@ -439,12 +439,12 @@ async fn a_file_that_brings_a_node_s_own_former_lease_back_does_not_lock_it_out(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lease_that_is_over_is_not_counted_as_held() {
+async fn an_expired_lease_is_not_reported_as_held() {
     let mut server = Server::start().await;
     let a = Node::builder("a").redis(server.options()).start().await.unwrap();
     assert!(a.stats().lease_held);
     server.kill();
-    until("it is over", || async { !a.stats().lease_held }).await;
+    until("the lease expires", || async { !a.stats().lease_held }).await;
     server.start_again().await;
     until("it is taken again", || async { a.stats().lease_held }).await;
 }

@@ -1,4 +1,4 @@
-//! `RedisPresence` against a real Redis, one for each test, started here on a free port and stopped with the test.
+//! `RedisPresence` against a real Redis, which each test starts on a free port and stops when it ends.
 
 #![allow(clippy::unwrap_used)] // All of this is a test, what helps there too.
 

@@ -1,4 +1,4 @@
-//! A node over a Redis: who else is there, and how it ends.
+//! A node on the Redis backend: membership and shutdown.
 
 use headcount::config::Config;
 use headcount::{Error, MemberState, Node, NodeBuilder, NodeError, Presence, RedisMembers, RedisNode};
@@ -9,9 +9,9 @@ async fn start(server: &Server, name: &str) -> RedisNode {
     Node::builder(name).redis(server.options()).start().await.unwrap()
 }
 
-/// What is told next of a member.
+/// The next membership event.
 async fn told(members: &mut RedisMembers) -> (String, MemberState) {
-    let event = tokio::time::timeout(DEADLINE, members.recv()).await.expect("something is told").unwrap();
+    let event = tokio::time::timeout(DEADLINE, members.recv()).await.expect("a membership event arrives").unwrap();
     (event.member.name, event.state)
 }
 
@@ -30,7 +30,7 @@ async fn members_come_and_go_with_their_leases() {
     c.presence().owned().sadd("lobby", "chris").await.unwrap();
     assert_eq!(told(&mut members).await, ("c".into(), MemberState::Up));
     c.kill();
-    // Whether anybody looks between its end and its sweep is chance.
+    // Whether Down is observed between the lease's expiry and the sweep depends on timing.
     let mut last = told(&mut members).await;
     if last == ("c".into(), MemberState::Down) {
         last = told(&mut members).await;
@@ -46,7 +46,7 @@ fn names(members: &RedisMembers) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_ends_with_its_last_handle_whoever_still_has_its_presence() {
+async fn a_node_stops_with_its_last_handle_even_if_presence_handles_remain() {
     let server = Server::start().await;
     let (a, b) = (start(&server, "a").await, start(&server, "b").await);
     let presence = a.presence();
@@ -99,11 +99,11 @@ async fn a_configuration_for_a_redis_does_not_start_a_node_of_a_cluster() {
 }
 
 #[tokio::test]
-async fn nodes_without_a_name_do_not_meet_under_one() {
+async fn unnamed_nodes_get_distinct_names() {
     let server = Server::start().await;
     let nameless = || NodeBuilder::from(Config::default()).redis(server.options()).start();
     let (a, b) = (nameless().await.unwrap(), nameless().await.unwrap());
     assert_eq!(a.ask_members().await.unwrap().len(), 2);
     let host = |node: &RedisNode| node.name().rsplit_once(':').unwrap().0.to_owned();
-    assert_eq!(host(&a), host(&b), "they are called by their host");
+    assert_eq!(host(&a), host(&b), "they are named after their host");
 }

@@ -1,4 +1,4 @@
-//! Rows that leave with their node or session.
+//! Ephemeral entries, which are removed with their node or session.
 
 use std::time::Duration;
 
@@ -13,9 +13,9 @@ pub(crate) async fn sorted(presence: &RedisPresence, key: &str) -> Vec<bytes::By
     members
 }
 
-/// Waits until a node that was dropped without a word has been swept.
+/// Waits until the nodes that were dropped without leaving have been swept.
 pub(crate) async fn swept(server: &Server, living: usize) {
-    until("the dead are swept", || async {
+    until("dead nodes are swept", || async {
         let leases: i64 = redis::from_redis_value(server.other(&["ZCARD", "headcount:leases"]).await).unwrap();
         let dead: i64 = redis::from_redis_value(server.other(&["SCARD", "headcount:dead"]).await).unwrap();
         (leases, dead) == (living as i64, 0)
@@ -24,7 +24,7 @@ pub(crate) async fn swept(server: &Server, living: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_dead_node_owned_goes_and_what_others_have_stays() {
+async fn a_dead_nodes_entries_are_removed_and_other_entries_stay() {
     let server = Server::start().await;
     let (a, b) = (server.presence("a").await, server.presence("b").await);
     let mine = a.owned();
@@ -52,11 +52,11 @@ async fn what_a_dead_node_owned_goes_and_what_others_have_stays() {
     let mut at = b.hgetall("at").await.unwrap();
     at.sort();
     assert_eq!(at, [("bob".into(), "3".into()), ("taken-over".into(), "2".into())]);
-    assert_eq!(b.exists(["leader", "rooms"]).await, Ok(0), "a counter that nobody else counted in goes");
+    assert_eq!(b.exists(["leader", "rooms"]).await, Ok(0), "a counter with no other contributor is removed");
     assert_eq!(b.get("overwritten").await.unwrap().unwrap(), "b");
     assert_eq!(b.get("players").await.unwrap().unwrap(), "3", "only its own contribution goes");
     assert_eq!(b.get("games").await.unwrap().unwrap(), "1");
-    assert_eq!(b.hget("clients", "r1").await.unwrap().unwrap(), "2", "a value that was counted on counts as much");
+    assert_eq!(b.hget("clients", "r1").await.unwrap().unwrap(), "2", "an owned value is subtracted like an increment");
     b.leave().await.unwrap();
     let other = server.presence("c").await;
     assert_eq!(sorted(&other, "lobby").await, ["shared", "shared-later"]);
@@ -69,7 +69,7 @@ async fn what_a_dead_node_owned_goes_and_what_others_have_stays() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_leaves_takes_its_rows_before_the_call_returns_and_refuses_from_then_on() {
+async fn leave_removes_owned_entries_before_returning_and_closes_the_handle() {
     let server = Server::start().await;
     let (a, b) = (server.presence("a").await, server.presence("b").await);
     let members: Vec<String> = (0..5_000).map(|n| n.to_string()).collect();
@@ -86,7 +86,7 @@ async fn a_node_that_leaves_takes_its_rows_before_the_call_returns_and_refuses_f
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_session_takes_its_rows_with_its_last_handle_and_leaves_those_of_others() {
+async fn dropping_a_sessions_last_handle_removes_only_its_entries() {
     let server = Server::start().await;
     let a = server.presence("a").await;
     let (first, second) = (a.session(), a.session());
@@ -105,8 +105,8 @@ async fn a_session_takes_its_rows_with_its_last_handle_and_leaves_those_of_other
 async fn sessions_end_at_once_and_without_a_heartbeat_for_each() {
     let server = Server::start().await;
     let a = server.options().name("a").lease(Duration::from_hours(1)).connect().await.unwrap();
-    // Taking a lease, asking which Redis this is, and the first heartbeat write the table of leases once each, and
-    // nothing else does.
+    // Only three things write the lease table, once each: acquiring the lease, identifying the Redis process, and the
+    // first heartbeat.
     until("the first heartbeat", || async { server.calls("zadd").await == 3 }).await;
     for _ in 0..10 {
         let session = a.session();
@@ -118,7 +118,7 @@ async fn sessions_end_at_once_and_without_a_heartbeat_for_each() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_another_program_wrote_over_an_owned_value_is_not_taken_away() {
+async fn an_owned_value_overwritten_by_another_client_is_not_removed() {
     let server = Server::start().await;
     let (a, b) = (server.presence("a").await, server.presence("b").await);
     a.owned().hset("roomcaches", "r1", "ours").await.unwrap();
@@ -136,7 +136,7 @@ async fn what_another_program_wrote_over_an_owned_value_is_not_taken_away() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_removed_leaves_nothing_behind_and_does_not_come_back() {
+async fn removed_entries_leave_no_records_and_are_not_restored() {
     let server = Server::start().await;
     let (a, b) = (server.presence("a").await, server.presence("b").await);
     let mine = a.owned();
@@ -146,19 +146,19 @@ async fn what_is_removed_leaves_nothing_behind_and_does_not_come_back() {
     mine.srem("lobby", "by-me").await.unwrap();
     b.srem("lobby", "by-other").await.unwrap();
     b.del("h").await.unwrap();
-    until("only one row is owned", || async {
+    until("only one entry is owned", || async {
         let owned = server.keys_about_owners().await.into_iter().find(|key| key.starts_with("headcount:owned:"));
         server.other(&["HLEN", &owned.expect("a owns something")]).await == redis::Value::Int(1)
     })
     .await;
     server.other(&["FLUSHALL"]).await;
-    until("a owns again what it had", || async { b.scard("lobby").await != Ok(0) }).await;
+    until("a's entries are restored", || async { b.scard("lobby").await != Ok(0) }).await;
     assert_eq!(b.smembers("lobby").await.unwrap(), ["stays"]);
     assert_eq!(b.exists(["h", "e"]).await, Ok(0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_was_thought_dead_owns_again_what_it_had_and_others_keep_what_they_took() {
+async fn a_node_presumed_dead_restores_the_entries_that_were_not_taken_over() {
     let server = Server::start().await;
     let (a, b) = (server.presence("a").await, server.presence("b").await);
     let mine = a.owned();
@@ -169,7 +169,7 @@ async fn a_node_that_was_thought_dead_owns_again_what_it_had_and_others_keep_wha
     b.incrby("players", 40).await.unwrap();
     let session = a.session();
     session.sadd("lobby", "in-session").await.unwrap();
-    // As if a had been silent for longer than its lease, and b had swept some of it.
+    // Simulate that a's lease has expired and that b has swept some of its entries.
     let origin: String = redis::from_redis_value(server.other(&["HGET", "headcount:names", "a"]).await).unwrap();
     server.other(&["ZREM", "headcount:leases", &origin]).await;
     server.other(&["SADD", "headcount:dead", &origin]).await;
@@ -203,9 +203,9 @@ async fn a_node_that_was_thought_dead_owns_again_what_it_had_and_others_keep_wha
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_key_with_many_owned_rows_goes_in_few_steps() {
+async fn a_key_with_many_owned_entries_is_deleted_in_few_steps() {
     let server = Server::start().await;
-    // So long that no heartbeat takes part.
+    // A long lease, so that no heartbeat interferes.
     let options = |name: &str| server.options().name(name).lease(Duration::from_hours(1)).connect();
     let (a, b) = (options("a").await.unwrap(), options("b").await.unwrap());
     let many: Vec<String> = (0..5_000).map(|n| n.to_string()).collect();
@@ -215,14 +215,14 @@ async fn a_key_with_many_owned_rows_goes_in_few_steps() {
     let before = server.calls("hdel").await;
     assert_eq!(a.del("lobby").await, Ok(1));
     let steps = server.calls("hdel").await - before;
-    assert!(steps < 100, "{steps} removals from records hold the Redis up");
+    assert!(steps < 100, "{steps} HDEL calls on ownership records block Redis");
     let mut left = server.keys_about_owners().await;
     left.retain(|key| key.starts_with("headcount:owned:") || key.starts_with("headcount:rows:"));
     assert_eq!(left, [""; 0]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_owners_of_a_key_are_told_that_it_is_gone_and_keep_what_they_write_since() {
+async fn all_owners_are_notified_of_a_deletion_and_keep_their_later_writes() {
     let server = Server::start().await;
     let (a, b) = (server.presence("a").await, server.presence("b").await);
     let (mine, session) = (b.owned(), b.session());
@@ -231,17 +231,17 @@ async fn all_owners_of_a_key_are_told_that_it_is_gone_and_keep_what_they_write_s
     a.owned().sadd("lobby", "bob").await.unwrap();
     a.del("lobby").await.unwrap();
     session.sadd("lobby", "bob").await.unwrap();
-    until("b has heard of it", || async {
+    until("b is notified", || async {
         !server.keys_about_owners().await.iter().any(|key| key.starts_with("headcount:lost:"))
     })
     .await;
     server.other(&["FLUSHALL"]).await;
-    until("b owns again what it had", || async { b.scard("lobby").await != Ok(0) }).await;
+    until("b's entries are restored", || async { b.scard("lobby").await != Ok(0) }).await;
     assert_eq!(sorted(&b, "lobby").await, ["bob"]);
 }
 
-/// Lets a node that owns `lobby: alice` lose its lease with all data, and the answer to its asking for another one.
-/// Returns it, and under which origin it asked.
+/// Makes a node that owns `lobby: alice` lose its lease and all data, and then the reply to its request for a new
+/// lease. Returns the node and the origin in that request.
 async fn unanswered(server: &Server, proxy: &Proxy) -> (RedisPresence, String) {
     let a = server.options().host("127.0.0.1", proxy.port).name("a").connect().await.unwrap();
     a.owned().sadd("lobby", "alice").await.unwrap();
@@ -257,16 +257,16 @@ async fn origin_of_a(server: &Server) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lease_that_was_given_without_the_node_hearing_it_is_its_own_when_it_asks_again() {
+async fn a_lease_whose_reply_was_lost_is_reused_on_retry() {
     let server = Server::start().await;
     let proxy = Proxy::before(&server).await;
     let (a, origin) = unanswered(&server, &proxy).await;
-    until("a owns again what it had", || async { a.scard("lobby").await == Ok(1) }).await;
+    until("a's entries are restored", || async { a.scard("lobby").await == Ok(1) }).await;
     assert_eq!(origin_of_a(&server).await, origin, "under another it would have had to wait for the end of this one");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lease_that_ended_before_the_node_heard_of_it_is_taken_again_and_costs_no_rows() {
+async fn a_lease_that_expired_before_its_reply_is_reacquired_without_loss() {
     let server = Server::start().await;
     let proxy = Proxy::before(&server).await;
     let (a, origin) = unanswered(&server, &proxy).await;
@@ -280,13 +280,13 @@ async fn a_lease_that_ended_before_the_node_heard_of_it_is_taken_again_and_costs
             &origin,
         ])
         .await;
-    until("a owns again what it had", || async { a.scard("lobby").await == Ok(1) }).await;
+    until("a's entries are restored", || async { a.scard("lobby").await == Ok(1) }).await;
     swept(&server, 1).await;
-    assert_eq!(a.scard("lobby").await, Ok(1), "a live node's rows were swept");
+    assert_eq!(a.scard("lobby").await, Ok(1), "a live node's entries were swept");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn connecting_survives_the_loss_of_the_connection_on_which_it_asks_for_a_lease() {
+async fn connecting_survives_a_disconnect_during_the_lease_request() {
     let server = Server::start().await;
     let proxy = Proxy::before(&server).await;
     proxy.cut_at("call('HSET', NAMES, name, origin)");
@@ -294,10 +294,10 @@ async fn connecting_survives_the_loss_of_the_connection_on_which_it_asks_for_a_l
     assert_eq!(a.owned().sadd("lobby", "alice").await, Ok(1));
 }
 
-/// Between two steps of a heartbeat the data can go: an audit that came right after it took rows that were gone with
-/// all the rest for removed.
+/// Data can be lost between two steps of a heartbeat. An audit right after that once mistook the lost entries for
+/// removed ones.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn however_often_a_redis_loses_its_data_what_is_owned_comes_back() {
+async fn owned_entries_are_restored_after_repeated_data_loss() {
     let server = Server::start().await;
     let (a, b) = (server.presence("a").await, server.presence("b").await);
     a.owned().sadd("lobby", ["alice", "bob"]).await.unwrap();
@@ -306,20 +306,20 @@ async fn however_often_a_redis_loses_its_data_what_is_owned_comes_back() {
 
     for round in 0..12 {
         let flushed = async {
-            // At once when it is there, which is in the middle of a heartbeat; before that nothing is lost that has
-            // come back.
+            // Flush as soon as the key is restored, which is in the middle of a heartbeat. An earlier flush would lose
+            // nothing that was restored.
             while redis::cmd("EXISTS").arg("lobby").query_async::<u8>(&mut connection).await.unwrap() == 0 {}
             redis::cmd("FLUSHALL").exec_async(&mut connection).await.unwrap();
         };
         let flushed = tokio::time::timeout(crate::server::DEADLINE, flushed).await;
         flushed.unwrap_or_else(|_| panic!("round {round}: a owns nothing any more"));
     }
-    until("a owns again what it had", || async { b.scard("lobby").await == Ok(2) }).await;
+    until("a's entries are restored", || async { b.scard("lobby").await == Ok(2) }).await;
     assert_eq!(sorted(&b, "lobby").await, ["alice", "bob"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_taken_from_what_stands_where_a_dead_nodes_counter_has_expired() {
+async fn sweeping_an_expired_counter_leaves_its_key_unchanged() {
     let server = Server::start().await;
     let (a, b) = (server.presence("a").await, server.presence("b").await);
     b.incr("hits").await.unwrap();
@@ -339,7 +339,7 @@ async fn nothing_is_taken_from_what_stands_where_a_dead_nodes_counter_has_expire
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_others_wrote_into_an_empty_redis_is_theirs_when_the_owner_comes_back() {
+async fn writes_by_others_after_data_loss_survive_the_owners_restore() {
     let server = Server::start().await;
     let (a, b) = (server.presence("a").await, server.presence("b").await);
     let mine = a.owned();
@@ -349,7 +349,7 @@ async fn what_others_wrote_into_an_empty_redis_is_theirs_when_the_owner_comes_ba
     let script = "redis.call('FLUSHALL') redis.call('SADD', 'lobby', 'alice') redis.call('HSET', 'at', 'alice', 'new')
         redis.call('SET', 'leader', 'b')";
     server.other(&["EVAL", script, "0"]).await;
-    until("a owns again what nobody else wrote", || async { b.scard("lobby").await == Ok(2) }).await;
+    until("a restores the entries that nobody else wrote", || async { b.scard("lobby").await == Ok(2) }).await;
     swept(&server, 2).await; // b has a lease again too
     drop((a, mine));
     swept(&server, 1).await;
@@ -359,7 +359,7 @@ async fn what_others_wrote_into_an_empty_redis_is_theirs_when_the_owner_comes_ba
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_removal_by_another_node_is_told_with_a_heartbeat_however_much_is_owned() {
+async fn a_removal_is_reported_by_heartbeat_however_many_entries_are_owned() {
     let server = Server::start().await;
     let (a, b) = (server.presence("a").await, server.presence("b").await);
     let many: Vec<String> = (0..10_000).map(|n| n.to_string()).collect();
@@ -368,17 +368,17 @@ async fn a_removal_by_another_node_is_told_with_a_heartbeat_however_much_is_owne
     }
     a.owned().sadd("z", ["removed", "stays"]).await.unwrap();
     b.srem("z", "removed").await.unwrap();
-    until("a has heard of it", || async {
+    until("a is notified", || async {
         !server.keys_about_owners().await.iter().any(|key| key.starts_with("headcount:lost:"))
     })
     .await;
     server.other(&["FLUSHALL"]).await;
-    until("a owns again what it had", || async { b.exists("z").await == Ok(1) }).await;
+    until("a's entries are restored", || async { b.exists("z").await == Ok(1) }).await;
     assert_eq!(b.smembers("z").await.unwrap(), ["stays"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_live_nodes_cannot_have_one_name_and_a_dead_one_s_is_free_after_its_lease() {
+async fn a_name_is_exclusive_until_its_lease_expires() {
     let server = Server::start().await;
     let a = server.presence("a").await;
     let error = server.options().name("a").connect().await.unwrap_err();

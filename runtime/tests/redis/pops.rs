@@ -1,4 +1,4 @@
-//! Blocking pops whose caller goes away, and whose connection does.
+//! Blocking pops that are cancelled or lose their connection.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use crate::proxy::Proxy;
 use crate::server::{DEADLINE, Server, until};
 
-/// Knows when a future has something to say.
+/// Signals when a future is woken.
 struct Woken(Notify);
 
 impl Wake for Woken {
@@ -21,7 +21,7 @@ impl Wake for Woken {
     }
 }
 
-/// Polls a pop, of one element that is pushed as soon as it waits, until its answer is there, and not once more.
+/// Polls a pop until it blocks, pushes one element, and waits for the reply to arrive without polling again.
 async fn answered<F: Future>(mut popping: Pin<&mut F>, server: &Server, command: &str) {
     let woken = Arc::new(Woken(Notify::new()));
     let mut poll = || popping.as_mut().poll(&mut Context::from_waker(&Waker::from(Arc::clone(&woken))));
@@ -38,7 +38,7 @@ async fn jobs(server: &Server) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn an_element_whose_caller_goes_away_before_it_looks_is_put_back_where_it_was() {
+async fn a_cancelled_pop_returns_its_element_to_the_same_end() {
     let server = Server::start().await;
     let redis = server.presence("a").await;
     let mut popping = Box::pin(redis.blpop("jobs", Duration::ZERO));
@@ -56,7 +56,7 @@ async fn an_element_whose_caller_goes_away_before_it_looks_is_put_back_where_it_
 }
 
 #[tokio::test]
-async fn an_element_is_put_back_also_when_nobody_has_a_handle_any_more() {
+async fn an_element_is_returned_even_after_the_last_handle_is_dropped() {
     let server = Server::start().await;
     let redis = server.presence("a").await;
     let mut popping = Box::pin(redis.blpop("jobs", Duration::ZERO));
@@ -67,7 +67,7 @@ async fn an_element_is_put_back_also_when_nobody_has_a_handle_any_more() {
 }
 
 #[tokio::test]
-async fn an_element_that_a_full_redis_does_not_take_back_is_offered_again() {
+async fn returning_an_element_to_a_full_redis_is_retried() {
     let server = Server::start().await;
     let redis = server.presence("a").await;
     let mut popping = Box::pin(redis.blpop("jobs", Duration::ZERO));
@@ -80,7 +80,7 @@ async fn an_element_that_a_full_redis_does_not_take_back_is_offered_again() {
     until("it is there again", || async { jobs(&server).await == ["one"] }).await;
 }
 
-/// A pop whose connection has got stuck may have taken something: to give the connection up would be to lose it.
+/// A pop on a stalled connection may have taken an element, which closing the connection would lose.
 #[tokio::test]
 async fn an_element_on_a_connection_that_answers_late_is_put_back_however_late_it_is() {
     let server = Server::start().await;
@@ -95,13 +95,13 @@ async fn an_element_on_a_connection_that_answers_late_is_put_back_however_late_i
     until("it waits", || async { server.clients().await.contains("cmd=blpop") }).await;
     server.other(&["RPUSH", "jobs", "one"]).await;
     waiting.abort();
-    until("Redis is asked again", || async { server.calls("client|unblock").await >= 3 }).await;
+    until("CLIENT UNBLOCK is retried", || async { server.calls("client|unblock").await >= 3 }).await;
     assert_eq!(jobs(&server).await, [""; 0]);
     proxy.release();
     until("it is there again", || async { jobs(&server).await == ["one"] }).await;
 }
 
-/// Pops from as many lists at once, so that as many connections are left when they have ended.
+/// Pops from `lists` lists concurrently, which leaves that many idle connections.
 async fn pop_at_once(redis: &RedisPresence, lists: usize) {
     let pops: Vec<_> = (0..lists).map(|list| redis.blpop(format!("list:{list}"), Duration::ZERO)).collect();
     let pushes = async {
@@ -128,7 +128,7 @@ async fn the_first_pops_after_a_restart_of_the_redis_work() {
 }
 
 #[tokio::test]
-async fn a_pop_that_a_demoted_redis_ends_says_so_and_the_next_goes_where_the_address_leads() {
+async fn demotion_fails_a_pop_and_the_next_pop_uses_the_new_primary() {
     let (old, new) = (Server::start().await, Server::start().await);
     let proxy = Proxy::before(&old).await;
     let options = old.options().host("127.0.0.1", proxy.port).lease(Duration::from_hours(1));
@@ -149,9 +149,9 @@ async fn a_pop_that_a_demoted_redis_ends_says_so_and_the_next_goes_where_the_add
     assert_eq!(redis.blpop("jobs", DEADLINE).await, Ok(Some(("jobs".into(), "one".into()))));
 }
 
-/// Nothing tells of such a connection: the other side may wait for an answer to its last packet for ever.
+/// Such a connection reports no error, so the pop could otherwise wait forever.
 #[tokio::test]
-async fn a_pop_whose_connection_has_fallen_silent_ends_and_leaves_its_place_to_the_next() {
+async fn a_pop_on_a_silent_connection_times_out_and_frees_its_slot() {
     let server = Server::start().await;
     let proxy = Proxy::before(&server).await;
     let mut limits = Limits::default();
@@ -159,23 +159,23 @@ async fn a_pop_whose_connection_has_fallen_silent_ends_and_leaves_its_place_to_t
     let options = server.options().host("127.0.0.1", proxy.port).command_timeout(Duration::from_millis(100));
     let redis = options.name("a").limits(limits).connect().await.unwrap();
     proxy.hold_at("BLPOP");
-    let told = tokio::time::timeout(DEADLINE, redis.blpop("jobs", Duration::ZERO)).await.expect("it ends by itself");
+    let told = tokio::time::timeout(DEADLINE, redis.blpop("jobs", Duration::ZERO)).await.expect("it times out");
     assert!(told.unwrap_err().to_string().contains("has not answered"));
     redis.rpush("jobs", "one").await.unwrap();
     assert_eq!(redis.blpop("jobs", DEADLINE).await, Ok(Some(("jobs".into(), "one".into()))));
 }
 
-/// Redis is asked anew after some time, which the caller does not notice.
+/// The pop is reissued periodically, which the caller does not notice.
 #[tokio::test]
-async fn a_pop_waits_for_longer_than_redis_is_let_wait_at_a_time() {
+async fn a_pop_can_block_for_longer_than_one_redis_call() {
     let server = Server::start().await;
     let redis = server.options().command_timeout(Duration::from_millis(20)).connect().await.unwrap();
     let waiting = tokio::spawn({
         let redis = redis.clone();
         async move { redis.blpop("jobs", Duration::ZERO).await }
     });
-    until("it has been asked three times", || async { server.calls("blpop").await >= 3 }).await;
+    until("BLPOP has been sent three times", || async { server.calls("blpop").await >= 3 }).await;
     server.other(&["RPUSH", "jobs", "one"]).await;
     assert_eq!(waiting.await.unwrap(), Ok(Some(("jobs".into(), "one".into()))));
-    assert_eq!(redis.blpop("jobs", Duration::from_millis(300)).await, Ok(None), "and its own time ends it");
+    assert_eq!(redis.blpop("jobs", Duration::from_millis(300)).await, Ok(None), "its own timeout still applies");
 }

@@ -1,4 +1,4 @@
-//! A way to a Redis on which a test decides which answers come back.
+//! A TCP proxy in front of Redis, with which a test delays or drops replies.
 
 use std::sync::atomic::{AtomicU16, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -11,27 +11,27 @@ use tokio::sync::{Notify, watch};
 
 use crate::server::{DEADLINE, Server};
 
-/// What becomes of the answers to a connection.
+/// What happens to the replies on a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Gate {
     Open,
-    /// They wait.
+    /// They are delayed.
     Held,
-    /// The next one is lost, and the connection with it.
+    /// The next one is dropped, and the connection is closed.
     Cut,
 }
 
-/// What is to happen to the first connection that sends some text from now on.
+/// The gate to apply to the next connection that sends the given text.
 type Rule = Arc<Mutex<Option<(&'static str, Gate)>>>;
 
-/// Passes everything on to a Redis and back, until it is told otherwise.
+/// Forwards all traffic to and from Redis, unless a rule applies.
 pub(crate) struct Proxy {
     pub(crate) port: u16,
     behind: Arc<AtomicU16>,
     rule: Rule,
     released: watch::Sender<bool>,
     cut: Arc<Notify>,
-    /// After how much silence it closes a connection, and how many it has taken.
+    /// The idle time after which a connection is closed.
     idle: watch::Sender<Duration>,
     taken: Arc<AtomicUsize>,
 }
@@ -74,33 +74,32 @@ impl Proxy {
         proxy
     }
 
-    /// From now on new connections lead there, as when a name is given to another machine.
+    /// Sends new connections to `server`, as after a DNS change.
     pub(crate) fn lead_to(&self, server: &Server) {
         self.behind.store(server.port, Ordering::Relaxed);
     }
 
-    /// From now on a connection on which nothing is asked for so long is closed, as firewalls and the `timeout` of a
-    /// Redis do.
+    /// Closes connections that send nothing for this long, as firewalls and Redis' `timeout` setting do.
     pub(crate) fn close_idle_after(&self, silence: Duration) {
         self.idle.send_replace(silence);
     }
 
-    /// How many connections it has taken.
+    /// The number of connections accepted so far.
     pub(crate) fn taken(&self) -> usize {
         self.taken.load(Ordering::Relaxed)
     }
 
-    /// From now on the first request that has this text is carried out, and its answer is lost with the connection.
+    /// The next request that contains `text` is executed, but its reply is dropped and the connection closed.
     pub(crate) fn cut_at(&self, text: &'static str) {
         *self.rule.lock().unwrap() = Some((text, Gate::Cut));
     }
 
-    /// Waits until that has happened.
+    /// Waits until a connection has been cut.
     pub(crate) async fn was_cut(&self) {
         tokio::time::timeout(DEADLINE, self.cut.notified()).await.expect("the request comes");
     }
 
-    /// From now on answers to the first connection whose request has this text wait for a [`release`](Self::release).
+    /// Delays the replies on the next connection that sends `text`, until [`release`](Self::release).
     pub(crate) fn hold_at(&self, text: &'static str) {
         *self.rule.lock().unwrap() = Some((text, Gate::Held));
     }
@@ -110,7 +109,7 @@ impl Proxy {
     }
 }
 
-/// Passes requests on until there are none any more. Returns whether the connection is to be closed because it is idle.
+/// Forwards requests until they end. Returns whether the connection must be closed because it is idle.
 async fn requests(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,

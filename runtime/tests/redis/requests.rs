@@ -37,7 +37,7 @@ async fn every_node_that_serves_a_name_replies_and_is_known_once_it_serves() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_asked_a_node_that_died_or_left_hears_it_before_the_deadline() {
+async fn a_request_to_a_node_that_died_or_left_fails_before_the_deadline() {
     let server = Server::start().await;
     let [asker, leaver, killed] = nodes(&server).await;
     let mut serving = Vec::new();
@@ -50,7 +50,7 @@ async fn who_asked_a_node_that_died_or_left_hears_it_before_the_deadline() {
     leaver.leave().await.unwrap();
     killed.kill();
     for _ in 0..2 {
-        let (node, lost) = tokio::time::timeout(DEADLINE, replies.recv()).await.expect("it is told").unwrap();
+        let (node, lost) = tokio::time::timeout(DEADLINE, replies.recv()).await.expect("the loss is reported").unwrap();
         assert_eq!(lost, Err(RequestError::Lost { node }));
     }
     assert_eq!(requests.nodes("never").len(), 0);

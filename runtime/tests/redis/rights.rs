@@ -1,4 +1,4 @@
-//! The rights that the manual names. The tests of conformance and of rooms run with them too.
+//! The ACL permissions that the manual lists. The conformance and rooms tests also run with them.
 
 use std::collections::HashMap;
 
@@ -9,7 +9,7 @@ use redis::Value;
 use crate::server::{Server, until};
 
 #[tokio::test]
-async fn nodes_within_their_prefix_regain_sweep_and_import_without_one_refusal() {
+async fn the_documented_acl_allows_restore_sweep_and_import_within_a_prefix() {
     let (server, options) = Server::with_least_rights().await;
     let options = options.key_prefix("game:").database(1);
     server.other(&["ACL", "SETUSER", "headcount", "resetkeys", "resetchannels", "~game:*", "&game:*"]).await;
@@ -22,11 +22,11 @@ async fn nodes_within_their_prefix_regain_sweep_and_import_without_one_refusal()
     owned.setex("seat", "bob", 600).await.unwrap();
     owned.hincrby("load", "b", 1).await.unwrap();
     server.other(&["FLUSHALL"]).await;
-    until("b writes its rows again", || async { presence.scard("online").await == Ok(1) }).await;
+    until("b restores its entries", || async { presence.scard("online").await == Ok(1) }).await;
     b.kill();
     until("a sweeps them", || async { presence.scard("online").await == Ok(0) }).await;
     let log: Vec<HashMap<String, Value>> = redis::from_redis_value(server.other(&["ACL", "LOG"]).await).unwrap();
-    // The client library tells Redis 7.2 its version, and does not mind a refusal.
+    // The client library sends its version to Redis 7.2, and ignores a rejection.
     assert!(log.iter().all(|refusal| format!("{:?}", refusal["object"]).contains("client")), "{log:?}");
 
     presence.set("shared", "stays").await.unwrap();

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use crate::ports::free_port;
 
-/// What nothing should take. Reaching it is a failure, so no test waits for it.
+/// A timeout that only a failing test reaches.
 pub(crate) const DEADLINE: Duration = Duration::from_mins(1);
 /// Short, so that a death is noticed soon.
 pub(crate) const LEASE: Duration = Duration::from_millis(900);
@@ -41,7 +41,7 @@ impl Server {
         Self { process, port, directory, extra }
     }
 
-    /// Kills it, and all its data, as a crash does.
+    /// Kills it like a crash, which loses all unsaved data.
     pub(crate) fn kill(&mut self) {
         self.process.kill().unwrap();
         self.process.wait().unwrap();
@@ -71,7 +71,7 @@ impl Server {
         RedisPresence::builder().host("127.0.0.1", self.port).lease(LEASE)
     }
 
-    /// Starts one with the user that the manual describes, and gives options for that user.
+    /// Starts one with the ACL user from the manual, and returns options for that user.
     pub(crate) async fn with_least_rights() -> (Self, RedisBuilder) {
         let (_, command) = include_str!("../../../docs/redis.md").split_once("redis-cli ACL SETUSER").unwrap();
         let command = format!("--user {}", command.split("```").next().unwrap().replace(['\'', '\\'], ""));
@@ -84,40 +84,40 @@ impl Server {
         self.options().name(name).connect().await.unwrap()
     }
 
-    /// What another program would do there.
+    /// Runs a command as another client.
     pub(crate) async fn other(&self, words: &[&str]) -> redis::Value {
         let client = redis::Client::open(("127.0.0.1", self.port)).unwrap();
-        // It may stand still for longer than the client's own patience.
+        // Redis may be paused for longer than the client's default timeout.
         let config = redis::AsyncConnectionConfig::new().set_connection_timeout(Some(DEADLINE));
         let config = config.set_response_timeout(Some(DEADLINE));
         let mut connection = client.get_multiplexed_async_connection_with_config(&config).await.unwrap();
         redis::cmd(words[0]).arg(&words[1..]).query_async(&mut connection).await.unwrap()
     }
 
-    /// Under which origin a node has its lease.
+    /// The origin under which a node holds its lease.
     pub(crate) async fn origin(&self, name: &str) -> Option<String> {
         redis::from_redis_value(self.other(&["HGET", "headcount:names", name]).await).unwrap()
     }
 
-    /// Waits until a node has been heard twice more: then it knows what was so before.
+    /// Waits for two more heartbeats of a node, after which it knows of all earlier changes.
     pub(crate) async fn beats(&self, name: &str) {
         let origin = self.origin(name).await.unwrap();
         for _ in 0..2 {
             let before = self.other(&["ZSCORE", "headcount:leases", &origin]).await;
-            until("it is heard", || async { self.other(&["ZSCORE", "headcount:leases", &origin]).await != before })
+            until("a heartbeat", || async { self.other(&["ZSCORE", "headcount:leases", &origin]).await != before })
                 .await;
         }
     }
 
-    /// What Redis says of its connections.
+    /// The output of `CLIENT LIST`.
     pub(crate) async fn clients(&self) -> String {
         redis::from_redis_value(self.other(&["CLIENT", "LIST"]).await).unwrap()
     }
 
-    /// Makes it a replica that has what the primary has.
+    /// Makes it a replica of `primary`, and waits until it is in sync.
     pub(crate) async fn follow(&self, primary: &Self) {
         self.other(&["REPLICAOF", "127.0.0.1", &primary.port.to_string()]).await;
-        until("it has all", || async { self.info("replication").await.contains("master_link_status:up") }).await;
+        until("it syncs", || async { self.info("replication").await.contains("master_link_status:up") }).await;
     }
 
     /// Makes it a primary.
@@ -129,14 +129,14 @@ impl Server {
         redis::from_redis_value(self.other(&["INFO", section]).await).unwrap()
     }
 
-    /// How often a command was carried out there, as `INFO` calls it.
+    /// How often Redis has executed a command, named as in `INFO commandstats`.
     pub(crate) async fn calls(&self, command: &str) -> u64 {
         let info = self.info("commandstats").await;
         let counted = info.lines().find_map(|line| line.strip_prefix(&format!("cmdstat_{command}:calls=")));
         counted.map_or(0, |counted| counted.split(',').next().unwrap().parse().unwrap())
     }
 
-    /// All keys there that are about owners.
+    /// All keys that hold ownership records.
     pub(crate) async fn keys_about_owners(&self) -> Vec<String> {
         redis::from_redis_value(self.other(&["KEYS", "headcount:*"]).await).unwrap()
     }
@@ -151,7 +151,7 @@ impl Drop for Server {
 }
 
 fn spawn(port: u16, directory: &TempDir, extra: &[String]) -> Child {
-    // Another server than the system's, such as one of another version.
+    // This selects another server binary, for example a different version.
     let program = std::env::var_os("HEADCOUNT_REDIS_SERVER").unwrap_or_else(|| "redis-server".into());
     let mut command = Command::new(program);
     command.args(["--bind", "127.0.0.1", "--save", "", "--appendonly", "no", "--daemonize", "no"]);
@@ -164,12 +164,12 @@ fn spawn(port: u16, directory: &TempDir, extra: &[String]) -> Child {
     command.spawn().expect(hint)
 }
 
-/// What a subscriber hears next.
+/// The next event of a subscription.
 pub(crate) async fn next(subscription: &mut Subscription) -> Option<Event> {
-    tokio::time::timeout(DEADLINE, subscription.recv()).await.expect("something is heard")
+    tokio::time::timeout(DEADLINE, subscription.recv()).await.expect("an event arrives")
 }
 
-/// Waits until something holds.
+/// Polls a condition until it is true.
 pub(crate) async fn until<F: Future<Output = bool>>(what: &str, holds: impl Fn() -> F) {
     let reached = async {
         while !holds().await {

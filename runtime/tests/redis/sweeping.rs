@@ -1,4 +1,4 @@
-//! Who is taken for dead, who is not, and what leaving leaves.
+//! Lease expiry, sweeping of dead nodes, and graceful leave.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use headcount::{Error, Presence};
 use crate::ownership::swept;
 use crate::server::{DEADLINE, Server, until};
 
-/// A script of the backend's, as it sends it.
+/// A Lua script as the backend sends it.
 macro_rules! script {
     ($name:literal) => {
         concat!(
@@ -19,7 +19,7 @@ macro_rules! script {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn however_much_a_dead_node_and_a_session_left_the_living_renew_their_leases_meanwhile() {
+async fn live_nodes_renew_their_leases_during_a_large_sweep() {
     let server = Server::start().await;
     let nodes = [server.presence("a").await, server.presence("b").await];
     let dead = server.presence("dead").await;
@@ -41,11 +41,11 @@ async fn however_much_a_dead_node_and_a_session_left_the_living_renew_their_leas
     server.beats("a").await;
     server.beats("b").await;
     assert_eq!(origins().await, before, "a living node lost its lease");
-    until("all is taken away", || async { nodes[0].exists(["lobby:0", "session:5"]).await == Ok(0) }).await;
+    until("all entries are swept", || async { nodes[0].exists(["lobby:0", "session:5"]).await == Ok(0) }).await;
 }
 
 #[tokio::test]
-async fn a_sweep_ends_only_leases_that_were_over_when_the_sweeper_was_renewed() {
+async fn a_sweep_ends_only_leases_that_expired_before_the_sweepers_renewal() {
     let server = Server::start().await;
     let now: (i64, i64) = redis::from_redis_value(server.other(&["TIME"]).await).unwrap();
     let now = now.0 * 1000;
@@ -59,8 +59,8 @@ async fn a_sweep_ends_only_leases_that_were_over_when_the_sweeper_was_renewed() 
     while server.other(&sweep).await == redis::Value::Int(1) {}
     let left: Vec<String> =
         redis::from_redis_value(server.other(&["ZRANGE", "headcount:leases", "0", "-1"]).await).unwrap();
-    assert_eq!(left, ["living", "sweeper"], "Redis stood still since then");
-    // A sweeper whose own lease is over by now has been overtaken by a standstill, and may not say who is dead.
+    assert_eq!(left, ["living", "sweeper"], "Redis has stalled since the renewal");
+    // If the sweeper's own lease has expired, Redis has stalled, so the sweeper must not declare others dead.
     server.other(&["ZADD", "headcount:leases", &(now - 100).to_string(), "sweeper"]).await;
     let late = ["EVAL", script!("sweep.lua"), "1", "headcount:", "", "500", "sweeper", &now.to_string()];
     assert_eq!(server.other(&late).await, redis::Value::Int(0));
@@ -68,7 +68,7 @@ async fn a_sweep_ends_only_leases_that_were_over_when_the_sweeper_was_renewed() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_redis_that_stands_still_for_a_third_of_a_lease_ends_nobody() {
+async fn a_redis_pause_of_a_third_of_a_lease_expires_no_lease() {
     let server = Server::start().await;
     let lease = Duration::from_millis(1200);
     let a = server.options().name("a").lease(lease).connect().await.unwrap();
@@ -86,7 +86,7 @@ async fn a_redis_that_stands_still_for_a_third_of_a_lease_ends_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leaving_goes_on_when_the_redis_answers_late() {
+async fn leave_completes_when_redis_replies_late() {
     let server = Server::start().await;
     let a = server.options().name("a").command_timeout(Duration::from_millis(500)).connect().await.unwrap();
     let b = server.presence("b").await;
@@ -98,7 +98,7 @@ async fn leaving_goes_on_when_the_redis_answers_late() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leaving_takes_what_is_owned_also_while_the_lease_is_being_taken_again() {
+async fn leave_removes_owned_entries_while_the_lease_is_being_reacquired() {
     let server = Server::start().await;
     let (a, b) = (server.presence("a").await, server.presence("b").await);
     let many: Vec<String> = (0..10_000).map(|n| n.to_string()).collect();
@@ -113,7 +113,7 @@ async fn leaving_takes_what_is_owned_also_while_the_lease_is_being_taken_again()
 }
 
 #[tokio::test]
-async fn who_cannot_leave_is_told_what_is_left_and_who_takes_it_away() {
+async fn a_failed_leave_reports_what_remains_and_when_it_is_removed() {
     let mut server = Server::start().await;
     let a = server.options().name("a").command_timeout(Duration::from_millis(100)).connect().await.unwrap();
     a.owned().sadd("lobby", ["alice", "bob"]).await.unwrap();

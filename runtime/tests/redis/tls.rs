@@ -1,4 +1,4 @@
-//! A Redis that speaks TLS, with certificates made here.
+//! Redis over TLS, with generated certificates.
 
 use headcount::config::{Config, Layers};
 use headcount::{Error, Event, Node, Presence, RedisPresence};
@@ -7,7 +7,7 @@ use tempfile::TempDir;
 use crate::ports::free_port;
 use crate::server::{Server, next};
 
-/// A server with a certificate of its own, on a port for TLS beside the plain one.
+/// A server with a self-signed certificate, which listens on a TLS port and a plain port.
 struct Secured {
     server: Server,
     port: u16,
@@ -19,7 +19,7 @@ fn certificate() -> rcgen::CertifiedKey<rcgen::KeyPair> {
     rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap()
 }
 
-/// What another crate of a server may install for the whole process: here one with which no TLS works.
+/// Installs a process-wide crypto provider, as another crate might. TLS cannot work with this one.
 fn install_useless_cryptography() {
     let useless =
         rustls::crypto::CryptoProvider { cipher_suites: Vec::new(), ..rustls::crypto::ring::default_provider() };
@@ -64,7 +64,7 @@ async fn commands_messages_and_pops_go_over_tls() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_is_not_trusted_is_refused_and_so_is_one_side_without_tls() {
+async fn an_untrusted_certificate_or_a_tls_mismatch_is_rejected() {
     let secured = secured().await;
     let other = certificate().cert.pem();
     let error = RedisPresence::builder().host("127.0.0.1", secured.port).root_certificates(other).connect().await;

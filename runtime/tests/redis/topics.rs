@@ -1,4 +1,4 @@
-//! Topics over a Redis.
+//! Pub/sub on the Redis backend.
 
 use headcount::{Event, Limits, Presence};
 
@@ -27,7 +27,7 @@ async fn a_message_reaches_every_subscriber_of_every_node_once_for_each_subscrip
 }
 
 #[tokio::test]
-async fn the_last_subscriber_takes_the_subscription_along() {
+async fn dropping_the_last_subscriber_unsubscribes_from_redis() {
     let server = Server::start().await;
     let a = server.presence("a").await;
     let session = a.session();
@@ -56,7 +56,7 @@ async fn a_subscription_ends_with_the_last_handle() {
 }
 
 #[tokio::test]
-async fn a_slow_subscriber_is_told_how_much_it_missed() {
+async fn a_slow_subscriber_gets_a_gap_with_the_number_missed() {
     let server = Server::start().await;
     let mut limits = Limits::default();
     limits.subscriber_queue = 2;
@@ -73,7 +73,7 @@ async fn a_slow_subscriber_is_told_how_much_it_missed() {
 }
 
 #[tokio::test]
-async fn behind_a_prefix_a_star_does_not_stand_for_the_empty_topic_either() {
+async fn a_star_does_not_match_the_empty_topic_with_a_key_prefix() {
     let server = Server::start().await;
     let a = server.options().name("a").key_prefix("game:").connect().await.unwrap();
     let (mut empty, mut all) = (a.psubscribe("").await.unwrap(), a.psubscribe("*").await.unwrap());
@@ -88,7 +88,7 @@ async fn behind_a_prefix_a_star_does_not_stand_for_the_empty_topic_either() {
 }
 
 #[tokio::test]
-async fn a_topic_that_the_user_may_not_hear_is_refused_and_costs_the_others_nothing() {
+async fn a_forbidden_topic_is_rejected_without_affecting_others() {
     let server = Server::start().await;
     server.other(&["ACL", "SETUSER", "some", "on", ">p", "~*", "resetchannels", "&ok*", "+@all"]).await;
     let a = server.options().user("some").password("p").connect().await.unwrap();
@@ -102,15 +102,15 @@ async fn a_topic_that_the_user_may_not_hear_is_refused_and_costs_the_others_noth
     assert_eq!(next(&mut later).await, Some(message("ok:2", None, "m")));
 }
 
-/// Its queue would otherwise grow as long as messages come faster than they can be handed out.
+/// The queue would otherwise grow for as long as messages arrive faster than they are delivered.
 #[tokio::test]
-async fn who_is_flooded_hears_of_a_gap_and_can_subscribe_all_the_same() {
+async fn a_flooded_subscriber_gets_a_gap_and_can_still_subscribe() {
     let server = Server::start().await;
     let mut limits = Limits::default();
     limits.peer_queue_bytes = 16 * 1024;
     let redis = server.options().limits(limits).connect().await.unwrap();
     let mut heard = redis.subscribe("flood").await.unwrap();
-    // While they are published this process does nothing else, so all that the system keeps for it comes at once.
+    // This process does nothing else while publishing, so all buffered messages then arrive at once.
     let port = server.port;
     let publish = move || {
         let mut connection = redis::Client::open(("127.0.0.1", port)).unwrap().get_connection().unwrap();

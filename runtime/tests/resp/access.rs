@@ -1,4 +1,4 @@
-//! Who gets in: passwords, TLS, sockets, and the number of connections.
+//! Access control: passwords, TLS, Unix sockets and connection limits.
 
 use std::io::BufReader;
 use std::sync::Arc;
@@ -116,7 +116,7 @@ fn an_unusable_certificate_or_key_is_reported_with_its_setting_and_the_remedy() 
 
 #[cfg(unix)]
 #[test]
-fn a_unix_socket_replaces_only_a_dead_one_and_goes_with_its_node() {
+fn a_unix_socket_replaces_only_a_stale_one_and_is_removed_on_leave() {
     use std::os::unix::net::{UnixListener, UnixStream};
     let files = tempfile::tempdir().unwrap();
     let path = files.path().join("socket");
@@ -141,7 +141,7 @@ fn a_port_that_is_taken_stops_the_start() {
 }
 
 #[test]
-fn a_connection_beyond_the_limit_is_told_so_until_another_has_gone() {
+fn a_connection_over_the_limit_is_rejected_until_another_closes() {
     let node = start_with("a", |config| config.resp.max_connections = 2);
     let [mut first, second] = [connect(&node), connect(&node)];
     assert!(connect(&node).hear().starts_with("-ERR max number of clients reached"));

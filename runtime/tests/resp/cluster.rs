@@ -1,4 +1,4 @@
-//! Three nodes answer as one Redis.
+//! Three nodes behave as one Redis.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +21,7 @@ fn race(nodes: &[Node; 3], commands: impl Fn(usize) -> Vec<String> + Sync) -> Ve
 }
 
 fn until_alike(nodes: &[Node; 3]) {
-    until("all have the same", || nodes.iter().all(|node| node.digest() == nodes[0].digest()));
+    until("all replicas converge", || nodes.iter().all(|node| node.digest() == nodes[0].digest()));
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn of_clients_that_race_for_a_key_one_wins() {
 }
 
 #[test]
-fn clients_and_homed_handles_count_together() {
+fn clients_and_atomic_handles_share_a_counter() {
     let nodes = three();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
     for round in 0..3 {
@@ -86,7 +86,7 @@ fn a_confirmed_subscription_is_counted_and_reached_from_every_node() {
 }
 
 #[test]
-fn channels_patterns_and_shards_keep_apart_and_in_one_order() {
+fn channels_patterns_and_shard_channels_are_separate_but_share_one_order() {
     let nodes = three();
     let [mut old, mut new, mut publisher] = nodes.each_ref().map(connect);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
@@ -135,7 +135,7 @@ fn a_push_at_one_node_serves_a_pop_that_is_blocked_at_another() {
 }
 
 #[test]
-fn all_keys_are_counted_and_flushed_but_those_of_headcount() {
+fn dbsize_and_flushall_cover_all_keys_except_internal_ones() {
     let nodes = three();
     let [mut a, mut b, mut c] = nodes.each_ref().map(connect);
     play(&mut a, "SET headcount:lock:1:x 1 -> +OK\nSET a 1 -> +OK\nSET past 1 PXAT 1 -> +OK");
@@ -152,7 +152,7 @@ fn all_keys_are_counted_and_flushed_but_those_of_headcount() {
 }
 
 #[test]
-fn a_scan_meets_all_that_stays_and_another_node_refuses_its_cursor() {
+fn a_scan_returns_all_stable_members_and_another_node_rejects_its_cursor() {
     let nodes = three();
     let [mut client, mut other, _] = nodes.each_ref().map(connect);
     let members = |from: usize| (from..from + 2000).map(|n| n.to_string()).collect::<Vec<_>>().join(" ");

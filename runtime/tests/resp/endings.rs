@@ -1,17 +1,17 @@
-//! Nodes that start, leave or die under their clients.
+//! Nodes that start, leave or crash while clients are connected.
 
 use std::net::TcpStream;
 
 use super::*;
 
 #[test]
-fn a_node_that_is_not_ready_says_so_and_holds_a_subscription_back() {
+fn a_node_that_is_not_ready_replies_loading_and_delays_subscriptions() {
     let node = try_start("a", |config| config.fleet_size = 3).unwrap();
     let [mut client, mut subscriber] = [connect(&node), connect(&node)];
     subscriber.tell("SUBSCRIBE news");
     play(&mut client, "GET a -> -LOADING ..\nSET a 1 -> -LOADING ..\nSENTINEL MASTERS -> -LOADING ..\nPING -> +PONG");
     assert!(client.ask("INFO persistence").contains("loading:1"));
-    until("it waits for its fleet", || node.proceed());
+    until("it waits for its cluster", || node.proceed());
     assert_eq!(subscriber.hear(), r#"*["subscribe" "news" :1]"#);
     let address = format!(r#"*["127.0.0.1" "{}"]"#, node.resp_address().unwrap().port());
     play(&mut client, &format!("GET a -> $-1\nSENTINEL get-master-addr-by-name headcount -> {address}"));
@@ -22,7 +22,7 @@ fn a_node_that_is_not_ready_says_so_and_holds_a_subscription_back() {
 }
 
 #[test]
-fn a_node_that_leaves_has_answered_exactly_what_it_has_counted() {
+fn a_leaving_node_replies_to_exactly_the_increments_it_executed() {
     let [leaving, b, _c] = three();
     let (address, mut popper, mut counter) = (leaving.resp_address().unwrap(), connect(&leaving), connect(&leaving));
     popper.tell("BLPOP jobs 0");
@@ -42,7 +42,7 @@ fn a_node_that_leaves_has_answered_exactly_what_it_has_counted() {
 }
 
 #[test]
-fn the_clients_of_a_killed_node_leave_every_count_and_the_others_go_on() {
+fn a_killed_nodes_subscribers_are_uncounted_and_other_clients_continue() {
     let nodes = three();
     let mut subscribers = nodes.each_ref().map(connect);
     for subscriber in &mut subscribers {
@@ -62,7 +62,7 @@ fn the_clients_of_a_killed_node_leave_every_count_and_the_others_go_on() {
 }
 
 #[test]
-fn a_client_that_ends_its_half_still_gets_all_answers() {
+fn a_half_closed_client_still_gets_all_replies() {
     let nodes = three();
     let mut client = connect(&nodes[0]);
     client.send((0..20).map(|key| format!("INCR k{key}\n")).collect::<Vec<_>>().concat());
@@ -71,7 +71,7 @@ fn a_client_that_ends_its_half_still_gets_all_answers() {
 }
 
 #[test]
-fn a_long_pop_that_its_node_cuts_short_answers_with_all_that_it_has_taken() {
+fn a_large_pop_interrupted_by_leave_returns_all_that_it_took() {
     let [leaving, b, _c] = three();
     let (mut client, elements) = (connect(&b), " x".repeat(10_000));
     let mut poppers = ["p", "q", "r"].map(|key| (key, connect(&leaving)));
@@ -88,7 +88,7 @@ fn a_long_pop_that_its_node_cuts_short_answers_with_all_that_it_has_taken() {
     until_blocked(&leaving, 0);
     block_on(leaving.leave());
     for (key, mut popper) in poppers {
-        let taken = popper.frame().expect("an answer").items().pop().unwrap().items().len();
+        let taken = popper.frame().expect("a reply").items().pop().unwrap().items().len();
         until("the rest is there", || client.ask(&format!("LLEN {key}")) == format!(":{}", 50_000 - taken));
     }
 }

@@ -18,12 +18,13 @@ fn a_client_may_send_a_whole_pipeline_before_it_reads() {
 
 #[cfg(unix)]
 #[test]
-fn thousands_of_subscribers_hear_a_message_and_leave_nothing_behind() {
+fn thousands_of_subscribers_receive_a_message_and_leak_nothing() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let node = alone();
     let most = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX).min(22_000);
     setrlimit(Resource::Nofile, Rlimit { current: Some(most), ..getrlimit(Resource::Nofile) }).unwrap();
-    // Both ends are files of this process. With room for them these are the 10,000 that a node takes.
+    // Both ends of a connection count against this process's file limit. If it allows, this reaches the 10,000
+    // connections that a node accepts.
     let mut clients: Vec<Client> = (0..(most - most / 11) / 2).map(|_| connect(&node)).collect();
     let mut publisher = clients.pop().unwrap();
     for client in &mut clients {
@@ -54,7 +55,7 @@ fn a_large_binary_message_keeps_its_place_between_small_ones() {
 }
 
 #[test]
-fn a_large_sorted_set_is_a_ranking_and_follows_every_writer() {
+fn a_large_sorted_set_is_a_leaderboard_and_reflects_every_writer() {
     let node = alone();
     let mut client = connect(&node);
     client.ask(&format!("ZADD wins {}", (0..1000).map(|n| format!("{} p{n:03}", n / 2)).collect::<Vec<_>>().join(" ")));
@@ -80,7 +81,7 @@ fn a_large_sorted_set_is_a_ranking_and_follows_every_writer() {
 }
 
 #[test]
-fn draws_reach_every_member_and_repeat_none_unless_asked_to() {
+fn random_picks_reach_every_member_and_repeat_only_on_request() {
     let node = alone();
     let mut client = connect(&node);
     client.ask(&format!("SADD s {}", (0..300).map(|n| n.to_string()).collect::<Vec<_>>().join(" ")));

@@ -55,7 +55,7 @@ fn connect(node: &Node) -> Client {
 fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let start = Instant::now();
     while !holds() {
-        assert!(start.elapsed() < DEADLINE, "never: {what}");
+        assert!(start.elapsed() < DEADLINE, "timed out waiting until {what}");
         std::thread::sleep(Duration::from_millis(5));
     }
 }
@@ -64,12 +64,12 @@ fn until_blocked(node: &Node, clients: usize) {
     until("the pops block", || connect(node).ask("INFO clients").contains(&format!("blocked_clients:{clients}\\r")));
 }
 
-/// Plays lines such as `GET a -> $-1`. An expectation that ends with `..` is the beginning of the reply.
+/// Runs lines such as `GET a -> $-1`, and checks each reply. An expectation that ends with `..` is a prefix.
 #[track_caller]
 fn play(client: &mut Client<impl std::io::Read + std::io::Write>, script: &str) {
     for (command, expected) in script.trim().lines().map(|line| line.trim().split_once(" -> ").unwrap()) {
         let reply = client.ask(command);
         let fits = expected.strip_suffix("..").map_or(reply == expected, |start| reply.starts_with(start));
-        assert!(fits, "{command}\n   answers {reply}\n   and not {expected}");
+        assert!(fits, "{command}\n   returned {reply}\n   expected {expected}");
     }
 }

@@ -1,4 +1,4 @@
-//! Holds the tables of `docs/redis-commands.md` to what a node answers.
+//! Checks the tables in `docs/redis-commands.md` against a node's replies.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use super::*;
 
 const PAGE: &str = include_str!("../../../docs/redis-commands.md");
 
-/// The commands in each cell of the table with this head, by column.
+/// The commands in the table with this header, each with its column.
 fn commands(head: &str) -> impl Iterator<Item = (usize, &'static str)> {
     let rows = PAGE.split_once(head).expect("the page has the table").1.lines().take_while(|row| row.starts_with('|'));
     let words = rows.flat_map(|row| row.split('|').skip(1).enumerate());
@@ -22,7 +22,7 @@ fn the_tables_have_every_command_in_its_column() {
         described.map(|about| (about[0].clone().text().to_uppercase(), about[2].to_string())).collect();
     let on_data: Vec<(usize, &str)> = commands("| type | reads | merged writes | atomic commands |\n").collect();
     for (column, name) in &on_data {
-        // One that merges unless it has a condition stands twice.
+        // A command that is merged unless it has a condition is listed twice.
         let column = if on_data.contains(&(2, name)) { 2 } else { *column };
         assert_eq!(
             flags.get(*name).map(String::as_str),
@@ -38,7 +38,7 @@ fn the_tables_have_every_command_in_its_column() {
 }
 
 #[test]
-fn each_command_that_the_page_calls_refused_says_what_to_use() {
+fn each_documented_unsupported_command_names_an_alternative() {
     let node = alone();
     let mut client = connect(&node);
     let refused: Vec<_> = commands("| unsupported commands | alternative |\n").collect();
@@ -50,7 +50,7 @@ fn each_command_that_the_page_calls_refused_says_what_to_use() {
 }
 
 #[test]
-fn the_lock_of_the_page_is_taken_renewed_and_released_by_its_holder_alone() {
+fn the_documented_lock_is_renewed_and_released_only_by_its_holder() {
     let node = alone();
     let mut client = connect(&node);
     let lines = PAGE.split_once("```text\n").unwrap().1.lines().take(3).map(|line| line.split("  ").next().unwrap());

@@ -1,11 +1,11 @@
-//! Clients that send garbage, or do not read. Each costs its own connection and nothing else.
+//! Clients that send garbage or do not read. Only their own connections are affected.
 
 use std::io::Write as _;
 
 use super::*;
 
 #[test]
-fn what_is_not_the_protocol_gets_an_error_after_the_replies_before_it() {
+fn a_protocol_error_is_sent_after_the_earlier_replies() {
     let node = alone();
     let table: [(&[u8], &str); 9] = [
         (b"*1\r\n$1073741824\r\n", "invalid bulk length: at most"),
@@ -29,7 +29,7 @@ fn what_is_not_the_protocol_gets_an_error_after_the_replies_before_it() {
 }
 
 #[test]
-fn a_web_page_cannot_send_commands_and_a_word_cannot_forge_a_reply() {
+fn a_web_page_cannot_send_commands_and_an_argument_cannot_forge_a_reply() {
     let node = alone();
     let mut browser = connect(&node);
     browser.send("POST / HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\nSET a 1\r\n").hear();
@@ -40,7 +40,7 @@ fn a_web_page_cannot_send_commands_and_a_word_cannot_forge_a_reply() {
 }
 
 #[test]
-fn half_a_command_does_nothing_and_holds_nobody_up() {
+fn a_partial_command_does_nothing_and_blocks_no_other_client() {
     let node = alone();
     let ([mut slow, mut other], command) = ([connect(&node), connect(&node)], wire::packed(&["SET", "a", "1"]));
     connect(&node).send(&command[..command.len() - 1]);
@@ -79,7 +79,7 @@ fn a_subscriber_that_never_reads_is_disconnected_and_the_other_misses_nothing() 
 }
 
 #[test]
-fn what_is_beyond_a_limit_is_refused_by_its_name_and_writes_nothing() {
+fn a_command_over_a_limit_names_the_limit_and_writes_nothing() {
     let node = start_with("a", |config| (config.limits.max_arguments, config.limits.max_value_bytes) = (4, 8));
     play(
         &mut connect(&node),

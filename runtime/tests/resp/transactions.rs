@@ -1,9 +1,9 @@
-//! What `MULTI` takes, and what it refuses.
+//! What `MULTI` accepts and rejects.
 
 use super::*;
 
 #[test]
-fn a_count_and_its_expiry_are_one_step_wherever_the_home_is() {
+fn an_increment_and_its_expiry_are_atomic_on_any_home_node() {
     let nodes = three();
     for (node, sum) in nodes.iter().zip(1..) {
         let client = &mut connect(node);
@@ -20,7 +20,7 @@ fn a_count_and_its_expiry_are_one_step_wherever_the_home_is() {
 }
 
 #[test]
-fn other_mixes_with_a_homed_command_are_refused_before_anything_runs() {
+fn other_mixes_with_an_atomic_command_are_rejected_before_anything_runs() {
     let node = alone();
     let mut client = connect(&node);
     for mix in [

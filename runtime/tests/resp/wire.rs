@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// What nothing should take. Reaching it is a failure, so no test waits for it.
+/// A timeout that only a failing test reaches.
 pub(crate) const DEADLINE: Duration = Duration::from_mins(2);
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,11 +29,11 @@ impl fmt::Display for Frame {
 
 impl Frame {
     pub(crate) fn items(self) -> Vec<Self> {
-        if let Self::Many(_, items) = self { items } else { panic!("{self} is no array") }
+        if let Self::Many(_, items) = self { items } else { panic!("{self} is not an array") }
     }
 
     pub(crate) fn text(self) -> String {
-        if let Self::Bulk(bytes) = self { String::from_utf8(bytes).unwrap() } else { panic!("{self} is no string") }
+        if let Self::Bulk(bytes) = self { String::from_utf8(bytes).unwrap() } else { panic!("{self} is not a string") }
     }
 }
 
@@ -60,7 +60,7 @@ impl<S: Read + Write> Client<S> {
         self
     }
 
-    /// Sends a command whose words are separated by blanks.
+    /// Sends a command whose arguments are separated by spaces.
     pub(crate) fn tell(&mut self, line: &str) -> &mut Self {
         self.send(packed(&line.split(' ').collect::<Vec<_>>()))
     }

@@ -1,5 +1,4 @@
-//! The seeds of a cluster are all started again at once, long after they died, while another node lived on and has
-//! given a lock.
+//! All seed nodes restart together, long after they crashed, while a surviving node holds a lock.
 
 use std::time::Duration;
 
@@ -8,10 +7,10 @@ use headcount_simulations::Simulation;
 
 const SEEDS: [&str; 3] = ["n0", "n1", "n2"];
 
-/// So many worlds.
+/// The number of simulations to run.
 const WORLDS: u64 = 12;
 
-/// Which worlds give the lock twice.
+/// The simulations in which the lock is granted twice.
 fn given_twice(gossip: Duration, grace: Duration, dead_for: Duration) -> Vec<String> {
     let mut twice = Vec::new();
     for seed in 0..WORLDS {
@@ -27,7 +26,7 @@ fn given_twice(gossip: Duration, grace: Duration, dead_for: Duration) -> Vec<Str
             for name in SEEDS {
                 world.crash(name);
             }
-            // Not always at the same moment of n3's rounds.
+            // Vary the timing relative to n3's gossip rounds.
             world.run_for(dead_for + Duration::from_millis(seed * 377));
             for name in SEEDS {
                 world.boot(name);
@@ -42,23 +41,23 @@ fn given_twice(gossip: Duration, grace: Duration, dead_for: Duration) -> Vec<Str
     twice
 }
 
-/// Gossip forgets dead nodes, so the others have to greet them. This holds for the tests below too.
+/// Gossip forgets dead nodes, so the survivors must keep contacting them. This also applies to the tests below.
 #[test]
-fn seeds_that_were_dead_for_a_minute_are_found_before_one_is_first() {
+fn seeds_dead_for_a_minute_are_found_before_they_form_a_new_cluster() {
     let secs = Duration::from_secs;
     let twice = given_twice(Duration::from_millis(200), secs(600), secs(60));
     assert!(twice.is_empty(), "{twice:#?}");
 }
 
 #[test]
-fn seeds_that_were_given_up_are_found_before_one_is_first() {
+fn timed_out_seeds_are_found_before_they_form_a_new_cluster() {
     let secs = Duration::from_secs;
     let twice = given_twice(Duration::from_millis(200), secs(30), secs(60));
     assert!(twice.is_empty(), "{twice:#?}");
 }
 
 #[test]
-fn seeds_are_found_before_one_is_first_when_gossip_is_quick() {
+fn with_fast_gossip_seeds_are_found_before_they_form_a_new_cluster() {
     let secs = Duration::from_secs;
     let twice = given_twice(Duration::from_millis(50), secs(600), secs(10));
     assert!(twice.is_empty(), "{twice:#?}");

@@ -1,4 +1,4 @@
-//! Nodes that end without a word.
+//! Nodes that crash or lose power.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::seeds::seeds;
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
 #[test]
-fn a_silent_death_hides_what_the_node_owned_and_then_drops_it() {
+fn a_dead_nodes_owned_entries_are_hidden_and_then_dropped() {
     for seed in seeds(&[]) {
         Simulation::of(NAMES).seed(seed).configure(|config| config.grace = secs(20)).run(|world| {
             world.start_all();
@@ -24,7 +24,7 @@ fn a_silent_death_hides_what_the_node_owned_and_then_drops_it() {
             let dead = world.node("c").me().origin();
             world.power_off("c");
             let survivors = ["a", "b"];
-            let took = world.until("c's rows are hidden", LONG, |world| {
+            let took = world.until("c's entries are hidden", LONG, |world| {
                 survivors.iter().all(|node| members(world, node, "online").is_empty())
             });
             assert!(took < secs(5), "hidden after {took:?}");
@@ -32,14 +32,14 @@ fn a_silent_death_hides_what_the_node_owned_and_then_drops_it() {
                 assert_eq!(world.state_of("c", node), Some(MemberState::Down));
                 assert_eq!(owned_rows(world, node, dead), 2, "{node} hides, and destroys nothing yet");
             }
-            let took = world.until("c's rows are dropped", LONG, |world| {
+            let took = world.until("c's entries are dropped", LONG, |world| {
                 survivors.iter().all(|node| owned_rows(world, node, dead) == 0)
             });
             assert!(took > secs(15), "dropped after {took:?}");
             world.settle();
             for node in survivors {
                 assert_eq!(world.state_of("c", node), None);
-                assert_eq!(members(world, node, "lobby"), set(&["carol"]), "shared rows outlive their writer");
+                assert_eq!(members(world, node, "lobby"), set(&["carol"]), "shared entries outlive their writer");
                 assert_eq!(value(world, node, "games").as_deref(), Some("3"));
             }
         });
@@ -47,7 +47,7 @@ fn a_silent_death_hides_what_the_node_owned_and_then_drops_it() {
 }
 
 #[test]
-fn what_a_dead_node_told_only_one_reaches_the_others_by_that_one() {
+fn a_dead_nodes_writes_are_relayed_by_the_only_peer_that_has_them() {
     for seed in seeds(&[]) {
         Simulation::of(NAMES).seed(seed).run(|world| {
             world.start_all();
@@ -69,7 +69,7 @@ fn what_a_dead_node_told_only_one_reaches_the_others_by_that_one() {
 }
 
 #[test]
-fn a_node_that_crashes_again_and_again_comes_back_each_time_and_counts_right() {
+fn a_node_rejoins_after_repeated_crashes_with_correct_counters() {
     for seed in seeds(&[]) {
         Simulation::of(NAMES).seed(seed).run(|world| {
             world.start_all();
@@ -97,7 +97,7 @@ fn a_node_that_crashes_again_and_again_comes_back_each_time_and_counts_right() {
 }
 
 #[test]
-fn all_nodes_crash_at_once_and_one_that_lived_longest_brings_the_rest_up() {
+fn a_single_survivor_restores_the_data_of_the_restarted_nodes() {
     for seed in seeds(&[]) {
         Simulation::of(NAMES).seed(seed).run(|world| {
             world.start_all();
@@ -114,18 +114,18 @@ fn all_nodes_crash_at_once_and_one_that_lived_longest_brings_the_rest_up() {
     }
 }
 
-/// A seed may go Down while another dead one is being asked. Its earlier answer proves nothing then.
+/// A seed may go Down while another dead seed is being probed. Its earlier reply then proves nothing.
 #[test]
-fn a_dead_seed_is_not_taken_for_alive_while_another_is_asked() {
+fn a_dead_seed_stays_down_while_another_is_probed() {
     for late_ms in [500, 1_500, 2_500, 3_500, 4_500] {
         Simulation::new(late_ms).nodes(4).run(|world| {
             world.start_all();
             world.until("all see each other", secs(20), World::is_settled);
             world.power_off("n1");
-            world.until("n1 is missed", secs(10), |world| world.state_of("n1", "n3") == Some(MemberState::Down));
+            world.until("n1 is Down", secs(10), |world| world.state_of("n1", "n3") == Some(MemberState::Down));
             world.run_for(Duration::from_millis(late_ms));
             world.power_off("n2");
-            world.until("n2 is missed", secs(10), |world| world.state_of("n2", "n3") == Some(MemberState::Down));
+            world.until("n2 is Down", secs(10), |world| world.state_of("n2", "n3") == Some(MemberState::Down));
             for _ in 0..100 {
                 world.run_for(Duration::from_millis(200));
                 for dead in ["n1", "n2"] {

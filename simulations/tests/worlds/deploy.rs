@@ -1,4 +1,4 @@
-//! Ordinary days: a fleet starts, and its nodes are restarted in turn while players call.
+//! Normal operation: cluster startup, and rolling restarts under load.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -13,11 +13,11 @@ use crate::seeds::seeds;
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
-/// Twelve round trips at most, and less than a gossip round: no timer has ended such a wait.
+/// The wait limit is twelve round trips. That is less than a gossip round, so no timer can have ended such a wait.
 const LATENCY: Duration = Duration::from_millis(5);
 const SOME_ROUND_TRIPS: Duration = Duration::from_millis(120);
 
-/// Counts, locks, pops and asks without end. Any error fails the simulation.
+/// Increments, locks, pops and sends requests in a loop. Any error fails the simulation.
 async fn playing(server: Server, longest: Arc<Mutex<Duration>>) -> ServerResult {
     server.node().ready().await?;
     let (presence, requests) = (server.presence(), server.node().requests());
@@ -42,7 +42,7 @@ async fn playing(server: Server, longest: Arc<Mutex<Duration>>) -> ServerResult 
         loop {
             let mut replies = requests.ask_all::<()>("slow", &()).unwrap();
             while let Some((node, reply)) = replies.recv().await {
-                // A server ends before its node, and a request may cross that news.
+                // A server stops before its node, and a request may be sent before the caller learns of that.
                 assert!(reply.err().is_none_or(|error| !error.may_have_been_carried_out()), "{node}");
             }
         }
@@ -76,7 +76,7 @@ fn no_call_fails_or_waits_for_a_timer_while_all_nodes_are_restarted_in_turn() {
 }
 
 #[test]
-fn calls_and_requests_that_were_begun_before_a_leave_get_their_answers() {
+fn calls_and_requests_started_before_a_leave_get_their_replies() {
     for requires in [HomeRequires::Any, HomeRequires::Majority] {
         let serving = async |server: Server| -> ServerResult {
             let _serving = server.node().requests().serve("slow", async |_: Asked<()>| sleep(secs(1)).await).await?;
@@ -101,7 +101,7 @@ fn calls_and_requests_that_were_begun_before_a_leave_get_their_answers() {
 }
 
 #[test]
-fn a_fleet_is_ready_once_more_than_half_have_met_in_whatever_order_they_start() {
+fn a_cluster_is_ready_once_a_majority_has_met_in_any_start_order() {
     for (size, order) in [(2, &["b", "a"][..]), (3, &["a", "c"]), (4, &["d", "a", "c"]), (5, &["e", "d", "a"])] {
         Simulation::of(NAMES[..size].to_vec()).configure(|config| config.fleet_size = size).run(|world| {
             for name in order {

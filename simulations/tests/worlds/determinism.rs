@@ -1,8 +1,8 @@
-//! One seed, one history.
+//! Determinism: the same seed gives the same history.
 //!
-//! The story has a bit of everything: commands of every type on three nodes, a partition with writes on both sides, a
-//! crash and a restart. It runs twice in one process, in two processes, and under another seed. The end state is
-//! checked as well, so that a story in which nothing happens cannot pass.
+//! The scenario has commands of every type on three nodes, a partition with writes on both sides, a crash and a
+//! restart. It runs twice in one process, in two processes, and with another seed. The final state is also checked, so
+//! that a scenario in which nothing happens cannot pass.
 
 use std::process::Command;
 
@@ -11,7 +11,7 @@ use headcount_simulations::{Kind, Simulation, Trace, World};
 
 use crate::reading::{LONG, field, heard, members, owned_rows, set, value};
 
-/// Tells another process which seed it is to print the trace of.
+/// Passes the seed to the subprocess that prints its trace.
 const SEED_VARIABLE: &str = "HEADCOUNT_TEST_SEED";
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -25,14 +25,14 @@ fn history(seed: u64) -> Trace {
         world.on("a", async |presence| presence.publish("chat", "hello").await.unwrap());
         world.settle();
         let mut messages = Vec::new();
-        world.until("c hears a", LONG, |_| {
+        world.until("c receives a's message", LONG, |_| {
             messages.extend(heard(&mut chat));
             messages == ["hello"]
         });
 
         world.partition(&["a"], &["b", "c"]);
         write(world, 2);
-        world.until("both sides hold each other for Down", LONG, |world| {
+        world.until("both sides consider each other Down", LONG, |world| {
             world.state_of("b", "a") == Some(MemberState::Down) && world.state_of("a", "c") == Some(MemberState::Down)
         });
         world.heal();
@@ -46,7 +46,7 @@ fn history(seed: u64) -> Trace {
 
         let second_c = world.node("c").me();
         assert!(second_c.incarnation > first_c.incarnation);
-        world.until("the rows of the first c are dropped", LONG, |world| {
+        world.until("the entries of the first c are dropped", LONG, |world| {
             NAMES.iter().all(|node| owned_rows(world, node, first_c.origin()) == 0)
         });
         check_end(world);
@@ -54,7 +54,7 @@ fn history(seed: u64) -> Trace {
     })
 }
 
-/// Every node writes shared rows of each type, counts, and owns something.
+/// Every node writes shared entries of each type, increments counters, and owns an entry.
 fn write(world: &mut World, round: i64) {
     for (number, name) in (1..).zip(NAMES) {
         world.on(name, async move |presence| {
@@ -87,7 +87,7 @@ fn one_seed_gives_one_history_and_another_seed_another() {
     assert_eq!(first.first_difference(&second), None);
     assert_ne!(first.hash(), history(2).hash());
 
-    // The trace is one of a history in which all of it happened.
+    // Check that the trace contains real activity.
     let count = |kind| first.events().iter().filter(|event| event.kind == kind).count();
     assert!(count(Kind::Datagram) > 100 && count(Kind::Segment) > 100, "{} events", first.events().len());
     assert!(count(Kind::Connected) > 0 && count(Kind::Accepted) > 0 && count(Kind::Closed) > 0);
@@ -101,7 +101,7 @@ fn two_processes_give_the_same_history() {
     }
 }
 
-/// Addresses differ from process to process; a history must not hang on them.
+/// Memory addresses differ between processes, and a history must not depend on them.
 fn in_another_process(seed: u64) -> String {
     let output = Command::new(std::env::current_exe().unwrap())
         .args(["determinism::a_history_is_printed", "--exact", "--ignored", "--nocapture"])

@@ -1,4 +1,4 @@
-//! Fleets with a `data_dir`, on disks that lose or tear what was not synchronised.
+//! Clusters with a `data_dir`, on disks that lose or tear writes that were not synced.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,9 +31,9 @@ fn power_off(world: &mut World) {
 }
 
 #[test]
-fn a_fleet_that_loses_its_power_has_each_write_once_that_is_a_second_old() {
+fn a_power_failure_keeps_each_write_older_than_a_second_exactly_once() {
     for seed in seeds(0..4) {
-        // Of each life of a server, when each of its steps was acknowledged; and whether servers write.
+        // For each origin, the times at which its steps were acknowledged; and whether servers should write.
         let steps = Arc::new(Mutex::new((BTreeMap::<String, Vec<Duration>>::new(), false)));
         let noted = Arc::clone(&steps);
         let simulation = with_disks(seed).node(move |server| {
@@ -91,14 +91,14 @@ fn a_fleet_that_loses_its_power_has_each_write_once_that_is_a_second_old() {
 }
 
 #[test]
-fn a_homed_answer_that_a_majority_has_saved_is_not_given_again_by_any_majority() {
+fn an_atomic_result_saved_by_a_majority_is_never_repeated() {
     for seed in seeds(0..3) {
         with_disks(seed).configure(|config| config.fleet_size = 3).run(|world| {
             for ticket in 1..10 {
                 let [caller, other] = [0, 1].map(|next| NODES[(ticket + next) % 3]);
                 world.boot(other);
                 world.start(caller);
-                // Enough for a new file, so that the power also fails right after one has taken the name.
+                // Enough data to trigger a rewrite, so that the power also fails right after the new file is renamed.
                 world.on(caller, async |presence| presence.set("large", "x".repeat(40_000)).await).unwrap();
                 assert_eq!(world.on(caller, async |presence| presence.homed().incr("ticket").await), Ok(ticket as i64));
                 save(world, caller, 2).unwrap();
@@ -109,7 +109,7 @@ fn a_homed_answer_that_a_majority_has_saved_is_not_given_again_by_any_majority()
 }
 
 #[test]
-fn voters_that_are_back_from_their_files_have_all_to_meet() {
+fn voters_restored_from_disk_must_all_meet() {
     let simulation = with_disks(0).configure(|config| {
         (config.home_requires, config.voters) = (HomeRequires::Majority, NODES.map(str::to_owned).into());
     });
@@ -129,7 +129,7 @@ fn voters_that_are_back_from_their_files_have_all_to_meet() {
 }
 
 #[test]
-fn a_node_with_a_full_disk_serves_on_and_saves_all_once_there_is_room() {
+fn a_node_with_a_full_disk_keeps_serving_and_saves_once_there_is_room() {
     with_disks(0).nodes(1).run(|world| {
         let push = |world: &mut World| world.on("n0", async |presence| presence.rpush("k", "x".repeat(1000)).await);
         world.start_all();

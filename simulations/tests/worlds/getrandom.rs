@@ -1,4 +1,4 @@
-//! What the interposition of `getrandom` rests on.
+//! The assumptions behind the interposition of `getrandom`.
 //!
 //! Version 0.2 of the crate `getrandom` (that of rand 0.8) makes the system call itself, past the symbol that this
 //! crate takes over. One dependency that brings it back would make histories differ, rarely at first. So nothing that
@@ -14,7 +14,7 @@ use toml::Value;
 /// A package of the lock file: name and version.
 type Package = (String, String);
 
-/// What is not simulated: they are not followed.
+/// Packages that are not simulated, whose dependencies are not followed.
 const OUTSIDE: [&str; 4] = ["rcgen", "redis", "ring", "rustls"];
 
 #[test]
@@ -43,7 +43,7 @@ fn nothing_that_is_simulated_depends_on_getrandom_0_2() {
     assert!(!versions("getrandom").is_empty() && !versions("chitchat").is_empty(), "the lock file was not understood");
 }
 
-/// Of each package those it depends on. A dependency is written with its version only where its name is not enough.
+/// The dependencies of each package. The lock file gives a dependency's version only if its name is ambiguous.
 fn dependencies(lock: &Value) -> BTreeMap<Package, BTreeSet<Package>> {
     let packages = lock["package"].as_array().unwrap();
     let text = |value: &Value, key: &str| value[key].as_str().unwrap().to_owned();
@@ -62,6 +62,6 @@ fn dependencies(lock: &Value) -> BTreeMap<Package, BTreeSet<Package>> {
 }
 
 #[test]
-fn whoever_asks_the_system_for_randomness_asks_us() {
+fn system_randomness_is_interposed() {
     assert!(entropy::is_interposed());
 }

@@ -1,4 +1,4 @@
-//! Nodes that come later, and nodes that come together.
+//! Nodes that join late, and nodes that start together.
 
 use futures::FutureExt;
 use headcount::{Presence, ReadyBy};
@@ -10,7 +10,7 @@ use crate::seeds::seeds;
 const ROWS: usize = 6_000;
 
 #[test]
-fn a_late_joiner_gets_a_snapshot_of_what_nobody_has_in_a_log_any_more() {
+fn a_late_joiner_gets_a_snapshot_after_the_logs_are_pruned() {
     for seed in seeds(&[]) {
         Simulation::of(["a", "b", "late"]).seed(seed).run(|world| {
             world.boot("a");
@@ -34,7 +34,7 @@ fn a_late_joiner_gets_a_snapshot_of_what_nobody_has_in_a_log_any_more() {
             world.boot("late");
             let mut written = 0;
             world.until("late is ready", LONG, |world| {
-                // The others go on writing while it loads.
+                // The others keep writing while it loads.
                 written += 1;
                 world.read("b", async |presence| presence.incr("during").await.unwrap());
                 world.is_ready("late")
@@ -65,10 +65,10 @@ fn nodes_that_start_together_become_ready_in_any_case_and_agree() {
     }
 }
 
-/// The only seed's own list names nobody else: it was ready with nothing, and a home of everything, until the others
-/// had found it.
+/// The only seed has no other node in its seed list. It once became ready with no data, as the home node of every key,
+/// until the others found it.
 #[test]
-fn the_only_seed_is_found_by_those_that_live_before_it_goes_on() {
+fn a_restarted_sole_seed_is_found_by_survivors_before_it_is_ready() {
     for seed in seeds(&[]) {
         Simulation::of(["a", "b", "c"]).seed(seed).configure(|config| config.seeds.truncate(1)).run(|world| {
             world.start_all();
@@ -85,7 +85,7 @@ fn the_only_seed_is_found_by_those_that_live_before_it_goes_on() {
 }
 
 #[test]
-fn a_node_that_reaches_no_seed_goes_on_alone_and_merges_when_one_appears() {
+fn a_node_that_reaches_no_seed_starts_alone_and_merges_later() {
     for seed in seeds(&[]) {
         Simulation::of(["a", "b"]).seed(seed).run(|world| {
             world.partition(&["a"], &["b"]);

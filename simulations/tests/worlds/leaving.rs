@@ -1,4 +1,4 @@
-//! Nodes that say goodbye.
+//! Nodes that leave gracefully.
 
 use futures::{FutureExt, StreamExt};
 use headcount::{GoneReason, MemberState, Presence};

@@ -1,18 +1,18 @@
-//! Small worlds of whole nodes, one file per trouble.
+//! Small simulations of whole nodes, one file for each topic.
 //!
 //! - `determinism`, `getrandom`: one seed, one history
-//! - `joining`, `leaving`, `death`, `partition`: who comes and goes, and what happens to rows
+//! - `joining`, `leaving`, `death`, `partition`: membership changes, and their effect on entries
 //! - `deploy`: starts and rolling restarts
-//! - `disks`: fleets that lose their power
+//! - `disks`: clusters that lose power
 //! - `clocks`: wrong clocks; `log`: what the warnings blame
-//! - `actors`: hosted actors, matchmaking, locks and rankings
-//! - `mistakes`: what a story gets wrong, told at its line
-//! - `plans`: each kind of fault, on the stage
-//! - `servers`: servers of a user's own
+//! - `actors`: hosted actors, matchmaking, locks and leaderboards
+//! - `mistakes`: errors in a scenario, reported at its own line
+//! - `plans`: each kind of fault in a plan
+//! - `servers`: user-defined servers
 //! - `topics`: messages
 //! - `requests`: requests between nodes; `rooms`: sockets and packets to them
 //! - `storm`: all of it at random
-//! - `reading`, `seeds`: what the others need
+//! - `reading`, `seeds`: shared helpers
 
 // All of this is test code, its helpers too.
 #![allow(clippy::unwrap_used)]

@@ -1,4 +1,4 @@
-//! A story's mistakes are told at the story's own line, and in words that say what to do.
+//! Mistakes in a scenario are reported at the scenario's own line, with a message that says what to do.
 
 use std::cell::RefCell;
 use std::panic::{self, AssertUnwindSafe, catch_unwind};
@@ -14,14 +14,14 @@ const MS: Duration = Duration::from_millis(1);
 type Mistake = fn(&mut World);
 
 thread_local! {
-    /// Where this thread's last panic was, and what it said.
+    /// The location and message of this thread's last panic.
     static TOLD: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
 fn note_panics() {
     static ONCE: Once = Once::new();
     ONCE.call_once(|| {
-        // It sets a hook of its own the first time: not while this one is being set.
+        // The first call installs its own panic hook, which must not happen while this one is being installed.
         alone(0, || ()).unwrap();
         let usual = panic::take_hook();
         panic::set_hook(Box::new(move |info| {
@@ -39,7 +39,7 @@ fn is_told_here(mistake: impl FnOnce(), words: &str) {
 }
 
 #[test]
-fn a_world_that_cannot_be_is_refused_where_it_is_chosen() {
+fn an_invalid_simulation_is_rejected_at_the_callers_line() {
     let choose = || Simulation::new(1);
     is_told_here(|| drop(choose().nodes(0)), "a world has one machine or more");
     is_told_here(|| drop(Simulation::of([""; 0])), "a world has one machine or more");
@@ -48,9 +48,9 @@ fn a_world_that_cannot_be_is_refused_where_it_is_chosen() {
     is_told_here(|| drop(choose().tick(MS / 2)), "a step takes 1 ms or more, not 500µs");
 }
 
-/// Mistakes in a story are reported at the story's own line, with the names that exist.
+/// The message also lists the names that exist.
 #[test]
-fn what_a_story_asks_for_in_vain_is_told_where_it_asks() {
+fn an_invalid_scenario_step_is_reported_at_the_callers_line() {
     let nobody = "there is no machine \"n9\" in this world; there are n0, n1, n2";
     let mistakes: [(Mistake, &str); 22] = [
         (|world| world.boot("n9"), nobody),

@@ -1,4 +1,4 @@
-//! A cluster that is cut in two and heals.
+//! Network partitions and their healing.
 
 use headcount::{MemberState, Presence};
 use headcount_simulations::{Simulation, World};
@@ -50,7 +50,7 @@ fn both_sides_of_a_partition_write_and_agree_after_it() {
 }
 
 #[test]
-fn owned_rows_are_hidden_while_their_owner_is_cut_off_and_shown_again_within_two_seconds_of_a_heal() {
+fn owned_entries_are_hidden_in_a_partition_and_return_within_two_seconds() {
     for seed in seeds(&[]) {
         Simulation::of(NAMES).seed(seed).run(|world| {
             world.start_all();
@@ -77,7 +77,7 @@ fn owned_rows_are_hidden_while_their_owner_is_cut_off_and_shown_again_within_two
 }
 
 #[test]
-fn a_node_that_was_given_up_returns_under_a_new_incarnation_and_asserts_what_it_owns() {
+fn a_timed_out_node_rejoins_with_a_new_incarnation_and_its_owned_entries() {
     for seed in seeds(&[]) {
         Simulation::of(NAMES).seed(seed).configure(|config| config.grace = secs(3)).run(|world| {
             world.start_all();
@@ -123,10 +123,10 @@ fn a_node_that_was_given_up_returns_under_a_new_incarnation_and_asserts_what_it_
     }
 }
 
-/// Each node calls the other while they are parted. Links that replaced each other would lose what was sent on them;
-/// that can happen only to the smaller name, when the calls cross within one round trip.
+/// Both nodes dial each other during the partition. Links that replaced each other would lose the frames sent on them.
+/// That can happen only to the node with the smaller name, when the dials cross within one round trip.
 #[test]
-fn after_a_heal_the_nodes_agree_on_one_of_their_calls() {
+fn after_a_heal_the_nodes_agree_on_one_connection() {
     for seed in seeds(&[1, 2, 3]) {
         Simulation::of(["a", "b"]).seed(seed).run(|world| {
             let made = |world: &World| ["a", "b"].map(|node| world.node(node).stats().cluster.links_established);

@@ -1,4 +1,4 @@
-//! Plans on the full stage: each kind of fault does what its name says, is counted, and gives the same history twice.
+//! Plans in the full world: each kind of fault has its effect, is counted, and is deterministic.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,7 +22,7 @@ fn plan(seed: u64) -> Plan {
 
 /// All nodes run from the beginning of a plan.
 #[test]
-fn whoever_is_asked_before_the_calm_runs() {
+fn every_node_that_is_called_before_quiescence_is_running() {
     let plan = by_name("split-brain").unwrap().plan(0, NODES, Duration::from_mins(1));
     let trial = Trial::of(&plan, Where::Full);
     assert!(trial.is_good(), "{:?}", trial.verdicts);
@@ -34,7 +34,7 @@ fn whoever_is_asked_before_the_calm_runs() {
     );
 }
 
-/// Lets a story happen on the stage of a plan, once all nodes are ready.
+/// Runs a scenario in the world of a plan, once all nodes are ready.
 fn on_stage<T: Send>(seed: u64, story: impl FnOnce(&mut World) -> T + Send) -> T {
     Simulation::of_plan(&plan(seed)).run(|world| {
         world.until("all are ready", LONG, |world| {
@@ -54,7 +54,7 @@ fn occurred(world: &World, kind: FaultKind) -> u64 {
     Stage::occurred(world).get(&kind).copied().unwrap_or_default()
 }
 
-/// Every node writes for so long, ten times a second.
+/// Every node writes ten times a second, for `ms` milliseconds.
 fn write(world: &mut World, ms: u64) {
     for round in 0..ms / 100 {
         for node in 0..NODES {
@@ -69,7 +69,7 @@ fn both_ways(fault: impl Fn(usize, usize) -> Fault) -> Vec<Fault> {
     vec![fault(0, 1), fault(1, 0), fault(0, 2), fault(2, 0)]
 }
 
-/// What brings each kind about.
+/// The faults that cause each kind.
 fn faults() -> Vec<(FaultKind, Vec<Fault>)> {
     vec![
         (FaultKind::Crash, vec![Fault::Crash { node: 2 }]),
@@ -87,7 +87,7 @@ fn faults() -> Vec<(FaultKind, Vec<Fault>)> {
 }
 
 #[test]
-fn what_is_in_a_narrow_place_is_through_soon_after_it_is_wide_again() {
+fn throttled_data_arrives_soon_after_the_bandwidth_limit_is_lifted() {
     for ends in [|world: &mut World| world.inject(&Fault::Widen { from: 0, to: 1 }), Stage::heal] {
         on_stage(1, |world| {
             for from in [0, 2] {
@@ -135,7 +135,7 @@ fn after_each_kind_of_fault_all_that_run_agree_and_the_fault_was_counted() {
 }
 
 #[test]
-fn a_snapshot_that_breaks_is_loaded_all_the_same() {
+fn an_interrupted_snapshot_is_still_loaded() {
     for seed in seeds(&[]) {
         let mut plan = plan(seed);
         plan.settings.oplog_bytes = 20_000;
@@ -163,16 +163,16 @@ fn a_snapshot_that_breaks_is_loaded_all_the_same() {
 }
 
 #[test]
-fn a_cut_of_one_direction_is_seen_by_both_and_mends() {
+fn a_one_way_cut_is_detected_and_heals() {
     for seed in seeds(&[]) {
         on_stage(seed, |world| {
             world.inject(&Fault::Cut { from: 0, to: 1 });
-            world.until("n1 holds n0 for Down or has no link", LONG, |world| {
+            world.until("n1 considers n0 Down or has no link", LONG, |world| {
                 let look = world.look(1).unwrap();
                 look.linked.len() < 2 || look.members.iter().any(|(_, state)| *state == MemberState::Down)
             });
             world.on("n0", async |presence| presence.set("key", "by way of n2").await.unwrap());
-            world.until("n1 hears it from n2", LONG, |world| value(world, "n1", "key").is_some());
+            world.until("n1 receives it from n2", LONG, |world| value(world, "n1", "key").is_some());
             world.inject(&Fault::Mend { from: 0, to: 1 });
             world.settle();
             assert_eq!(occurred(world, FaultKind::Mend), 1);
@@ -182,7 +182,7 @@ fn a_cut_of_one_direction_is_seen_by_both_and_mends() {
 }
 
 #[test]
-fn a_fault_for_which_a_node_is_in_no_state_does_nothing() {
+fn a_fault_that_does_not_apply_to_the_nodes_state_does_nothing() {
     on_stage(1, |world| {
         world.inject(&Fault::Start { node: 0 });
         world.inject(&Fault::Resume { node: 0 });
@@ -191,7 +191,7 @@ fn a_fault_for_which_a_node_is_in_no_state_does_nothing() {
         world.inject(&Fault::Crash { node: 2 });
         world.inject(&Fault::Pause { node: 2 });
         world.inject(&Fault::Leave { node: 2 });
-        let job = Box::pin(async { panic!("nobody is there to do it") });
+        let job = Box::pin(async { panic!("a crashed node ran a job") });
         assert!(!world.run(2, job) && world.look(2).is_none());
         let once: BTreeSet<_> = Stage::occurred(world).into_iter().collect();
         assert_eq!(once, BTreeSet::from([(FaultKind::Crash, 1)]));
@@ -199,7 +199,7 @@ fn a_fault_for_which_a_node_is_in_no_state_does_nothing() {
 }
 
 #[test]
-fn a_stopped_process_is_seen_as_stopped_and_its_jobs_wait() {
+fn a_paused_process_is_seen_as_paused_and_its_jobs_wait() {
     on_stage(1, |world| {
         world.inject(&Fault::Pause { node: 1 });
         assert!(world.look(1).unwrap().paused);

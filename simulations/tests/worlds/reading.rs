@@ -1,4 +1,4 @@
-//! What a node shows its readers, as plain values.
+//! Helpers that read a node's state as plain values.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use futures::FutureExt;
 use headcount::{Event, Origin, Presence, Subscription};
 use headcount_simulations::World;
 
-/// A deadline in virtual time that nothing should need.
+/// A timeout in virtual time that only a failing test reaches.
 pub(crate) const LONG: Duration = Duration::from_mins(1);
 
 pub(crate) fn secs(seconds: u64) -> Duration {
@@ -37,13 +37,13 @@ pub(crate) fn field(world: &World, node: &str, key: &str, field: &str) -> Option
     value.map(|value| String::from_utf8_lossy(&value).into_owned())
 }
 
-/// How many rows that leave with `owner` a node stores, hidden ones included.
+/// How many ephemeral entries of `owner` a node stores, including hidden ones.
 pub(crate) fn owned_rows(world: &World, node: &str, owner: Origin) -> usize {
     let by_origin = world.node(node).stats().presence.owned_rows;
     by_origin.into_iter().find(|(origin, _)| *origin == owner).map_or(0, |(_, rows)| rows)
 }
 
-/// The messages that wait for a subscriber. A gap shows as one.
+/// Takes the queued messages of a subscription. A gap is returned as a message.
 pub(crate) fn heard(subscription: &mut Subscription) -> Vec<String> {
     let mut messages = Vec::new();
     while let Some(Some(event)) = subscription.recv().now_or_never() {

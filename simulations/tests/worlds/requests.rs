@@ -10,7 +10,7 @@ use crate::reading::{LONG, secs};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
-/// Replies with how often this node was asked.
+/// Replies with the number of requests that this node has received.
 async fn counting(server: Server) -> ServerResult {
     let mut asked = 0;
     let count = move |_: Asked<String>| {
@@ -24,7 +24,7 @@ async fn counting(server: Server) -> ServerResult {
 /// Results by node.
 type Results = Vec<(String, Result<u32, RequestError>)>;
 
-/// What a node hears from all, and how long that took.
+/// Sends a request from a node to all nodes. Returns the results and the elapsed time.
 fn ask_all(world: &mut World, node: &str) -> (Results, Duration) {
     let requests = world.node(node).requests().within(secs(30));
     world.on(node, async move |_| {
@@ -64,7 +64,7 @@ fn a_partition_ends_the_wait_for_those_behind_it_and_after_a_heal_all_reply() {
         assert!(matches!(&all[2].1, Err(RequestError::Lost { .. })), "{all:?}");
         assert!(took < secs(10), "long before the deadline: {took:?}");
 
-        // Before that the old link would count, which a heal may find past its time.
+        // Until then the old link would be counted, although it may turn out to have timed out after the heal.
         world.until("both have closed their link", LONG, |world| links(world, "a") == 1 && links(world, "c") == 1);
         let (all, _) = ask_all(world, "c");
         assert_eq!(counts(&all)[1..], [("b", Some(3)), ("c", Some(2))], "{all:?}");

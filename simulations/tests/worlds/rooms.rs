@@ -10,7 +10,7 @@ use crate::reading::{LONG, secs};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
-/// Connects one socket, which notes what it gets and replies to it. That of c keeps silent when it is asked to.
+/// Connects one socket, which records each packet and replies to it. The socket on c withholds its reply on request.
 async fn serve(server: Server) -> ServerResult {
     let name = server.name().to_owned();
     let rooms = server.node().rooms("/").await?;
@@ -18,7 +18,7 @@ async fn serve(server: Server) -> ServerResult {
     socket.join("all").await?;
     let mut kept = Vec::new();
     while let Some(event) = socket.recv().await {
-        // A gap tells of a link that broke.
+        // A gap reports a broken link.
         let SocketEvent::Packet(packet) = event else { continue };
         server.presence().rpush(format!("heard:{name}"), packet.payload.clone()).await?;
         if name == "c" && packet.payload == "be silent" {
@@ -41,7 +41,7 @@ fn heard(world: &World, by: &str) -> Vec<String> {
     heard.iter().map(|packet| String::from_utf8_lossy(packet).into_owned()).collect()
 }
 
-/// Sends a packet from a node. Gives who replied, the nodes that did not finish, and how long that took.
+/// Sends a packet from a node. Returns the sockets that replied, the nodes that did not finish, and the elapsed time.
 fn ask(world: &mut World, node: &str, packet: &'static str) -> (Vec<String>, Vec<String>, Duration) {
     let from = world.node(node);
     world.on(node, async move |_| {
@@ -59,7 +59,7 @@ fn ask(world: &mut World, node: &str, packet: &'static str) -> (Vec<String>, Vec
 }
 
 #[test]
-fn each_side_of_a_partition_goes_on_and_a_death_ends_the_wait_for_replies() {
+fn both_sides_of_a_partition_continue_and_a_crash_ends_the_wait_for_acks() {
     Simulation::of(NAMES).seed(1).node(serve).run_twice(|world| {
         world.start_all();
         world.settle();

@@ -1,5 +1,4 @@
-//! Servers of a user's own: that they run with each process, that what goes wrong in them is told, and that one whose
-//! doings do not follow from the seed is found out.
+//! User-defined servers: they run in each process, their failures are reported, and nondeterminism is detected.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
@@ -13,7 +12,7 @@ use crate::reading::{LONG, members, secs, set, value};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Writes what each start of it is, then counts the seconds.
+/// Records each of its starts, and then counts the seconds.
 async fn counting(server: Server) -> ServerResult {
     let presence = server.presence();
     presence.sadd("starts", format!("{} {}", server.name(), server.start())).await?;
@@ -28,7 +27,7 @@ fn seconds(world: &World, of: &str) -> u64 {
     value(world, "n0", &format!("seconds:{of}")).map_or(0, |seconds| seconds.parse().unwrap())
 }
 
-/// What a world that must fail says.
+/// The panic message of a simulation that must fail.
 fn failure(fails: impl FnOnce()) -> String {
     let panic = catch_unwind(AssertUnwindSafe(fails)).expect_err("it must fail");
     panic.downcast_ref::<String>().cloned().unwrap_or_default()
@@ -54,7 +53,7 @@ fn a_server_runs_in_each_process_of_its_machine_and_ends_with_it() {
 }
 
 #[test]
-fn a_server_is_dropped_when_its_node_is_told_to_leave_and_nothing_of_the_process_stays() {
+fn a_server_is_dropped_when_its_node_leaves_and_nothing_keeps_running() {
     Simulation::new(9).nodes(3).node(counting).run_twice(|world| {
         world.start_all();
         world.run_for(secs(5));
@@ -90,7 +89,7 @@ fn a_server_that_uses_its_node_until_the_end_leaves_without_an_error() {
 }
 
 #[test]
-fn a_stopped_process_does_nothing_is_taken_for_dead_and_goes_on_as_the_same() {
+fn a_paused_process_is_presumed_dead_and_resumes_with_the_same_identity() {
     Simulation::new(2).nodes(3).node(counting).run(|world| {
         world.start_all();
         world.run_for(secs(5));
@@ -98,18 +97,18 @@ fn a_stopped_process_does_nothing_is_taken_for_dead_and_goes_on_as_the_same() {
         world.pause("n2");
         world.run_for(SECOND);
         let counted = seconds(world, "n2");
-        world.until("its rows are hidden", LONG, |world| members(world, "n0", "here") == set(&["n0", "n1"]));
+        world.until("its entries are hidden", LONG, |world| members(world, "n0", "here") == set(&["n0", "n1"]));
         world.run_for(secs(20));
         assert_eq!(seconds(world, "n2"), counted);
         world.resume("n2");
-        world.until("its rows are shown again", secs(4), |world| members(world, "n0", "here").len() == 3);
-        world.until("it counts on", LONG, |world| seconds(world, "n2") > counted);
+        world.until("its entries are visible again", secs(4), |world| members(world, "n0", "here").len() == 3);
+        world.until("it resumes counting", LONG, |world| seconds(world, "n2") > counted);
         assert_eq!(world.node("n2").me(), before);
     });
 }
 
 #[test]
-fn what_one_direction_carries_waits_for_its_mending_while_the_other_goes_on() {
+fn a_one_way_cut_delays_only_that_direction() {
     Simulation::new(3).nodes(2).run(|world| {
         world.start_all();
         world.settle();
@@ -126,7 +125,7 @@ fn what_one_direction_carries_waits_for_its_mending_while_the_other_goes_on() {
 }
 
 #[test]
-fn who_is_not_heard_by_a_group_hears_all_of_it_until_the_network_heals() {
+fn a_one_way_partition_blocks_only_outgoing_writes_until_it_heals() {
     Simulation::new(11).nodes(3).run(|world| {
         world.start_all();
         world.settle();
@@ -164,7 +163,7 @@ fn slow_lossy_and_repeating_links_delay_and_lose_nothing() {
 }
 
 #[test]
-fn the_error_of_a_server_fails_the_simulation_in_words() {
+fn a_server_error_fails_the_simulation_with_its_message() {
     let said = failure(|| {
         Simulation::new(5)
             .nodes(2)
@@ -181,7 +180,7 @@ fn the_error_of_a_server_fails_the_simulation_in_words() {
 }
 
 #[test]
-fn the_panic_of_a_server_fails_the_simulation_in_its_words() {
+fn a_server_panic_fails_the_simulation_with_its_message() {
     let said = failure(|| {
         let server = async |server: Server| -> ServerResult {
             assert!(server.start() == 1, "started {} times", server.start());
@@ -193,11 +192,11 @@ fn the_panic_of_a_server_fails_the_simulation_in_its_words() {
         });
     });
     assert!(said.contains("the server of n1 failed: it panicked: started 2 times"), "{said}");
-    assert!(said.contains("n1 crashes"), "what the story did is told: {said}");
+    assert!(said.contains("n1 crashes"), "the scenario's steps are reported: {said}");
 }
 
 #[test]
-fn a_server_that_keeps_to_its_seed_does_the_same_twice() {
+fn a_deterministic_server_passes_run_twice() {
     let story = |world: &mut World| {
         world.start_all();
         world.pause("n1");
@@ -212,7 +211,7 @@ fn a_server_that_keeps_to_its_seed_does_the_same_twice() {
     assert!(starts.contains("n2 2"));
 }
 
-/// Runs a server twice that writes what `draw` gives.
+/// Runs a server that writes a generated value twice, and returns the failure message.
 fn writes(draw: impl Fn() -> String + Clone + Send + Sync + 'static) -> String {
     failure(|| {
         let server = move |server: Server| {
@@ -231,14 +230,14 @@ fn writes(draw: impl Fn() -> String + Clone + Send + Sync + 'static) -> String {
 
 #[test]
 #[allow(clippy::disallowed_methods)]
-fn a_server_that_reads_the_real_clock_is_found_out() {
+fn a_server_that_reads_the_real_clock_is_detected() {
     let said = writes(|| format!("{:?}", std::time::SystemTime::now()));
     assert!(said.contains("two runs of seed 8 differ") && said.contains("the second run has"), "{said}");
     assert!(said.contains("std::time::Instant"), "{said}");
 }
 
 #[test]
-fn a_server_that_takes_something_from_a_thread_is_found_out() {
+fn a_server_that_uses_a_value_from_another_thread_is_detected() {
     let said = writes(|| std::thread::spawn(|| RandomState::new().hash_one(1).to_string()).join().unwrap());
     assert!(said.contains("two runs of seed 8 differ") && said.contains("threads"), "{said}");
 }

@@ -1,4 +1,4 @@
-//! Everything at random: commands, partitions, crashes, restarts. Then calm, and what must hold in every calm.
+//! Random commands, partitions, crashes and restarts, followed by a check of the invariants at quiescence.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,10 +11,10 @@ use crate::seeds::seeds;
 
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 
-/// How many things happen in one storm.
+/// The number of events in one storm.
 const EVENTS: usize = 120;
 
-/// Decisions of the story, from its seed.
+/// The scenario's random choices, derived from its seed.
 struct Dice {
     seed: u64,
     thrown: u64,
@@ -34,7 +34,7 @@ impl Dice {
 /// What was added to the one counter that nobody resets.
 struct Added {
     in_all: i64,
-    /// Whether all of it must be there: who crashes may take its last additions with it.
+    /// Whether the total must be exact. A node that crashes may lose its last increments.
     for_sure: bool,
 }
 
@@ -96,8 +96,8 @@ fn command(world: &mut World, name: &str, dice: &mut Dice, added: &mut Added) {
     });
 }
 
-/// Commands on few keys, so that they meet. A wrong type is an answer like another: two types may be created under one
-/// key.
+/// Commands on few keys, so that they conflict. A type error is a valid result, because one key may be created with two
+/// types.
 async fn apply(presence: &ClusterPresence, kind: usize, key: &str, other: &str, amount: i64) {
     match kind {
         0 => drop(presence.incrby("never reset", amount).await),
@@ -119,13 +119,13 @@ fn check_calm(world: &mut World, added: &Added) {
     world.until("all are ready", LONG, |world| NAMES.iter().all(|name| world.is_ready(name)));
     world.settle();
     let live: BTreeSet<_> = NAMES.iter().map(|name| world.node(name).me().origin()).collect();
-    world.until("nobody holds rows of an owner that is no more", LONG, |world| {
+    world.until("no node holds entries of a dead owner", LONG, |world| {
         NAMES.iter().all(|name| {
             let owned = world.node(name).stats().presence.owned_rows;
             owned.iter().all(|(origin, rows)| *rows == 0 || live.contains(origin))
         })
     });
-    // Until here keys may have expired.
+    // Let the keys with a TTL expire.
     world.run_for(secs(8));
     world.settle();
     for key in ["0", "1", "2"] {
@@ -174,7 +174,7 @@ fn after_partitions_that_last_beyond_the_grace_all_agree_and_every_count_is_exac
 }
 
 #[test]
-fn after_crashes_at_random_all_agree_and_nothing_of_the_dead_is_left() {
+fn after_random_crashes_all_agree_and_no_dead_nodes_entries_remain() {
     for seed in seeds(&[]) {
         Simulation::of(NAMES).seed(seed).configure(|config| config.grace = secs(4)).run(|world| {
             world.start_all();

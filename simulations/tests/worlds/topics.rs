@@ -1,4 +1,4 @@
-//! Messages from node to node.
+//! Pub/sub between nodes.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ fn publish(world: &mut World, name: &'static str) {
     });
 }
 
-/// What a subscriber hears until nothing more comes.
+/// Receives messages until no more arrive.
 fn hear_out(world: &mut World, subscription: &mut Subscription, expected: usize) -> Vec<String> {
     let mut messages = Vec::new();
     let place = &mut messages;
@@ -32,7 +32,7 @@ fn hear_out(world: &mut World, subscription: &mut Subscription, expected: usize)
 }
 
 #[test]
-fn a_message_that_is_published_after_a_subscription_is_heard_once_and_in_order() {
+fn a_message_published_after_subscribing_is_received_once_and_in_order() {
     for seed in seeds(&[]) {
         Simulation::of(["a", "b", "c"]).seed(seed).run(|world| {
             world.start_all();

@@ -1,4 +1,4 @@
-//! Messages, saves and panics, in a fleet without faults.
+//! Actor messages, snapshots and panics, in a cluster without faults.
 
 use futures::future::join_all;
 use headcount::actors::ActorError;
@@ -10,7 +10,7 @@ use super::tally::{Do, NODES, POISON, all, ask, create, fleet, keys, on, outcome
 use crate::reading::secs;
 
 #[test]
-fn nodes_that_create_an_actor_at_once_reach_the_same_one_in_one_history() {
+fn concurrent_creates_reach_the_same_actor_deterministically() {
     fleet(1, HomeRequires::Any).run_twice(|world| {
         world.start_all();
         let add = async |node| tallies(&node).create("a").await.unwrap().ask(Do::Add(1)).await.unwrap();
@@ -21,7 +21,7 @@ fn nodes_that_create_an_actor_at_once_reach_the_same_one_in_one_history() {
 }
 
 #[test]
-fn a_late_message_does_not_begin_an_ended_actor_anew() {
+fn a_late_message_does_not_restart_a_stopped_actor() {
     story(|world| {
         let [_, other, _] = create(world, "a");
         let heard = on(world, other, async |tallies| {
@@ -56,7 +56,7 @@ fn an_atomic_response_lets_no_later_message_pass() {
 }
 
 #[test]
-fn a_circle_of_actors_ends_at_its_deadline() {
+fn a_call_cycle_between_actors_times_out() {
     story(|world| {
         create(world, "a");
         create(world, "b");
@@ -66,7 +66,7 @@ fn a_circle_of_actors_ends_at_its_deadline() {
 }
 
 #[test]
-fn after_a_panic_the_actor_has_the_save_before_it_however_often() {
+fn every_panic_restores_the_previous_snapshot() {
     story(|world| {
         let nodes = create(world, "a");
         assert_eq!(ask(world, "n0", "a", Do::Add(7)), Ok(7));
@@ -78,7 +78,7 @@ fn after_a_panic_the_actor_has_the_save_before_it_however_often() {
 }
 
 #[test]
-fn an_actor_that_cannot_begin_from_its_save_ends_and_its_followers_hear_why() {
+fn an_actor_that_cannot_be_restored_stops_and_its_followers_learn_why() {
     story(|world| {
         let [_, other, _] = create(world, "a");
         ask(world, other, "a", Do::Add(POISON)).unwrap();
@@ -93,7 +93,7 @@ fn an_actor_that_cannot_begin_from_its_save_ends_and_its_followers_hear_why() {
 }
 
 #[test]
-fn an_actor_is_saved_once_a_second_at_most_and_its_last_wish_is_not_lost() {
+fn snapshots_are_limited_to_one_a_second_and_the_last_is_not_lost() {
     story(|world| {
         let [host, other, _] = create(world, "a");
         on(world, host, async |tallies| {
@@ -113,7 +113,7 @@ fn an_actor_is_saved_once_a_second_at_most_and_its_last_wish_is_not_lost() {
 }
 
 #[test]
-fn a_mistake_says_what_to_correct_and_costs_nothing_else() {
+fn an_invalid_call_says_what_to_correct_and_has_no_other_effect() {
     story(|world| {
         create(world, "a");
         on(world, "n1", async |tallies| {
@@ -151,7 +151,7 @@ fn without_a_host_each_call_says_so() {
 }
 
 #[test]
-fn full_memory_stops_no_actor_and_its_save_follows_when_there_is_room() {
+fn full_memory_stops_no_actor_and_only_delays_its_snapshot() {
     play(fleet(1, HomeRequires::Any).configure(|config| config.limits.max_memory_bytes = 1 << 20), |world| {
         let [host, other, _] = create(world, "a");
         world.on(host, async |presence| presence.set("ballast", vec![0_u8; 1 << 20]).await.unwrap());

@@ -1,4 +1,4 @@
-//! Locks that open when their node is gone.
+//! Locks that are released when their node is gone.
 
 use headcount::HomeRequires::Majority;
 use headcount::{Lock, Node, Presence as _};
@@ -32,7 +32,7 @@ fn holders_take_turns_and_each_reads_what_the_last_wrote() {
 }
 
 #[test]
-fn a_lock_stays_while_its_node_lives_and_opens_when_that_is_gone() {
+fn a_lock_is_held_while_its_node_lives_and_released_when_it_is_gone() {
     let leave = |world: &mut World, node: &str| drop(world.leave(node));
     for (end, seconds) in [(World::crash as fn(&mut World, &str), 7), (World::pause, 7), (leave, 1)] {
         story(|world| {
@@ -41,7 +41,7 @@ fn a_lock_stays_while_its_node_lives_and_opens_when_that_is_gone() {
             world.run_for(secs(8));
             assert!(!next.is_finished());
             end(world, "n0");
-            world.until("the lock opens", secs(seconds), |_| next.is_finished());
+            world.until("the lock is released", secs(seconds), |_| next.is_finished());
         });
     }
 }
@@ -61,7 +61,7 @@ fn with_majority_a_holder_that_is_cut_off_knows_before_the_next_has_the_lock() {
 }
 
 #[test]
-fn a_caller_that_stops_waiting_at_any_step_leaves_the_lock_open() {
+fn an_acquire_cancelled_at_any_step_leaves_the_lock_free() {
     story(|world| {
         for node in NODES {
             let task = spawn(world, node, async |node| {

@@ -1,7 +1,7 @@
-//! Hosted actors, and what stands on them and on their leases.
+//! Hosted actors, and the features built on them and on their leases.
 //!
-//! - `tally`: the actor of these worlds, and the log of all that it does
-//! - `calls`: messages, saves and panics; `moves`: hosts that die, stand still, are cut off or leave
+//! - `tally`: the test actor and its event log
+//! - `calls`: messages, snapshots and panics; `moves`: hosts that crash, pause, are partitioned or leave
 //! - `pools`, `queues`: matchmaking; `locks`, `rankings`
 //! - `storm`: all of it under random faults
 

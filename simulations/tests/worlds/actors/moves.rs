@@ -1,4 +1,4 @@
-//! Hosts that die, stand still, are cut off or leave.
+//! Actor failover: hosts that crash, pause, are partitioned or leave.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ use super::tally::{
 use crate::reading::{secs, set};
 
 #[test]
-fn the_actors_of_a_dead_host_go_on_from_their_saves_and_no_other_moves() {
+fn only_a_dead_hosts_actors_move_and_they_resume_from_their_snapshots() {
     for (seed, requires) in seeds(0..2).zip([Any, Majority].into_iter().cycle()) {
         play(fleet(seed, requires), |world| {
             let [host, other, _] = create(world, "a");
@@ -25,7 +25,7 @@ fn the_actors_of_a_dead_host_go_on_from_their_saves_and_no_other_moves() {
             let follower = spawn(world, other, async |node| all(tallies(&node).get("a").follow().await.unwrap()).await);
             world.run_for(secs(1));
             world.power_off(host);
-            world.until("they go on", secs(7), |_| times("started") == 13 + beside + 1);
+            world.until("the actors fail over", secs(7), |_| times("started") == 13 + beside + 1);
             assert_eq!(ask(world, other, "a", Do::Add(1)), Ok(8));
             on(world, other, async |tallies| tallies.get("a").tell(Do::Stop).unwrap());
             assert!(outcome(world, follower).ends_with(&["gap".into(), "8".into()]));
@@ -35,7 +35,7 @@ fn the_actors_of_a_dead_host_go_on_from_their_saves_and_no_other_moves() {
 }
 
 #[test]
-fn a_woken_host_runs_neither_timers_nor_messages_of_an_actor_that_has_moved() {
+fn a_resumed_host_runs_no_timers_or_messages_of_an_actor_that_has_moved() {
     for (seed, requires) in seeds(0..4).zip([Any, Majority].into_iter().cycle()) {
         play(fleet(seed, requires), |world| {
             let [host, other, _] = create(world, "a");
@@ -53,7 +53,7 @@ fn a_woken_host_runs_neither_timers_nor_messages_of_an_actor_that_has_moved() {
 }
 
 #[test]
-fn a_lone_host_that_stood_still_goes_on_from_memory() {
+fn a_lone_host_resumes_from_memory_after_a_pause() {
     play(fleet(1, Any).nodes(1), |world| {
         create(world, "a");
         world.pause("n0");
@@ -64,7 +64,7 @@ fn a_lone_host_that_stood_still_goes_on_from_memory() {
 }
 
 #[test]
-fn with_majority_a_host_that_is_cut_off_stops_before_the_next_begins_and_stays_so_after_the_heal() {
+fn with_majority_a_partitioned_host_stops_for_good_before_the_next_starts() {
     for seed in seeds(0..4) {
         play(fleet(seed, Majority), |world| {
             let [host, others @ ..] = create(world, "a");
@@ -79,7 +79,7 @@ fn with_majority_a_host_that_is_cut_off_stops_before_the_next_begins_and_stays_s
 }
 
 #[test]
-fn after_a_split_the_actor_of_the_larger_side_stays() {
+fn the_majority_sides_instance_survives_a_partition() {
     for seed in seeds(0..4) {
         play(fleet(seed, Any), |world| {
             let mut nodes = create(world, "a");
@@ -98,8 +98,8 @@ fn after_a_split_the_actor_of_the_larger_side_stays() {
 }
 
 #[test]
-fn the_smaller_side_of_a_split_can_neither_end_nor_replace_an_actor_of_the_larger() {
-    // It gives the actor up; it creates another; it ends one that the larger side has begun again too.
+fn the_minority_side_cannot_stop_or_replace_the_majoritys_actor() {
+    // The minority side abandons the actor, creates another, or stops one that the majority has also restarted.
     for (orders, creates, panics) in [
         ([Do::Add(POISON), Do::Panic], false, false),
         ([Do::Add(9), Do::Stop], true, false),
@@ -120,13 +120,13 @@ fn the_smaller_side_of_a_split_can_neither_end_nor_replace_an_actor_of_the_large
             world.crash(host);
             world.run_for(secs(1));
             assert_eq!(ask(world, lone, "a", Do::Read), Ok(5), "{creates} {panics}");
-            assert_eq!(keys(world, lone).iter().collect::<BTreeSet<_>>().len(), 2, "a claim and a save");
+            assert_eq!(keys(world, lone).iter().collect::<BTreeSet<_>>().len(), 2, "a placement and a snapshot");
         });
     }
 }
 
 #[test]
-fn the_first_host_of_a_cold_fleet_waits_for_the_files_with_later_saves() {
+fn the_first_host_after_a_full_shutdown_waits_for_newer_snapshots() {
     play(fleet(1, Any).configure(|config| config.data_dir = Some("data".into())), |world| {
         create(world, "a");
         for node in NODES {
@@ -169,7 +169,7 @@ fn hosts_that_restart_in_turn_fail_no_call_and_lose_no_count() {
 }
 
 #[test]
-fn a_claim_with_a_lost_answer_leaves_no_actor_without_a_host() {
+fn a_placement_with_a_lost_reply_leaves_no_actor_without_a_host() {
     story(|world| {
         world.cut("n1", "n0");
         let creating = spawn(world, "n0", async |node| {
@@ -190,7 +190,7 @@ fn a_claim_with_a_lost_answer_leaves_no_actor_without_a_host() {
 }
 
 #[test]
-fn with_disks_actors_go_on_after_the_whole_fleet_was_off() {
+fn persisted_actors_resume_after_a_full_cluster_shutdown() {
     for seed in seeds(0..2) {
         play(fleet(seed, Any).configure(|config| config.data_dir = Some("data".into())), |world| {
             create(world, "a");
@@ -212,7 +212,7 @@ fn with_disks_actors_go_on_after_the_whole_fleet_was_off() {
 
 /// These keys are on users' disks. Do not change them here.
 #[test]
-fn a_match_and_an_award_of_version_1_go_on() {
+fn a_match_and_an_award_stored_by_version_1_are_restored() {
     play(Simulation::new(1).nodes(1), |world| {
         let node = world.node("n0");
         world.on("n0", async move |presence| {

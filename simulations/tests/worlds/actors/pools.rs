@@ -26,7 +26,7 @@ fn free(world: &World, node: &str) -> Vec<usize> {
 }
 
 #[test]
-fn a_hundred_joins_on_three_nodes_make_fifty_matches_and_each_player_hears_of_her_own() {
+fn a_hundred_joins_make_fifty_matches_and_each_player_is_notified() {
     story(|world| {
         let joining = [0, 1, 2].map(|first| {
             spawn(world, NODES[first], async move |node| {
@@ -122,7 +122,7 @@ fn seats_outlive_the_host_and_the_node_of_their_player() {
 }
 
 #[test]
-fn the_stream_of_a_player_ends_whose_seat_went_while_the_node_stood_still() {
+fn a_players_stream_ends_if_the_seat_expired_while_the_node_was_paused() {
     story(|world| {
         let first = join(world, "n0", "ann");
         let (id, [host, other, _]) = (first.id().to_owned(), host_first(world, "n0", first.id()));
@@ -137,7 +137,7 @@ fn the_stream_of_a_player_ends_whose_seat_went_while_the_node_stood_still() {
 }
 
 #[test]
-fn a_player_hears_that_the_node_has_left_and_not_that_the_match_has_ended() {
+fn a_leaving_node_closes_a_players_stream_without_ending_the_match() {
     story(|world| {
         let ann = join(world, "n0", "ann");
         let id = ann.id().to_owned();

@@ -1,4 +1,4 @@
-//! Parties that wait for others of their rating.
+//! Matchmaking queues, which group parties by rating.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,7 +34,7 @@ fn matchmaker_first(world: &mut World) -> [&'static str; 3] {
 }
 
 #[test]
-fn ratings_may_differ_more_with_time_and_a_match_suits_the_one_who_came_last() {
+fn the_rating_range_widens_with_time_and_must_suit_the_latest_player() {
     story(|world| {
         let ann = queue(world, "n0", 2, "ann", 1000);
         world.run_for(secs(8));
@@ -45,7 +45,7 @@ fn ratings_may_differ_more_with_time_and_a_match_suits_the_one_who_came_last() {
 }
 
 #[test]
-fn a_party_stays_together_and_the_match_hears_of_a_player_who_never_came() {
+fn a_party_stays_together_and_the_match_is_notified_of_a_no_show() {
     story(|world| {
         let three = queue(world, "n0", 4, "x y z", 0);
         let pairs = [queue(world, "n1", 4, "ann bob", 0), queue(world, "n2", 4, "cat dan", 1)];
@@ -80,7 +80,7 @@ fn a_player_leaves_the_queue_by_a_drop_by_a_later_ticket_and_with_the_node() {
     });
 }
 
-/// Each tenth player gives up, and the host of the matchmaker dies while they come.
+/// Every tenth player cancels, and the matchmaker's host crashes while players are arriving.
 fn crowd(seed: u64, count: u64) {
     play(fleet(seed, HomeRequires::Any), |world| {
         let [host, others @ ..] = matchmaker_first(world);

@@ -1,4 +1,4 @@
-//! Places, and points that are given once.
+//! Leaderboard ranks, and idempotent awards.
 
 use futures::future::join_all;
 use headcount::{Error, Node, Presence as _, Ranked};
@@ -8,7 +8,7 @@ use super::tally::{Do, NODES, ask, create, outcome, spawn, story};
 use crate::reading::{field, secs};
 
 #[test]
-fn a_ranking_agrees_with_a_sorted_hash_after_each_write() {
+fn a_leaderboard_agrees_with_a_sorted_hash_after_each_write() {
     story(|world| {
         let node = world.node("n0");
         world.on("n0", async move |presence| {
@@ -60,7 +60,7 @@ fn all_nodes_award_the_same_matches_at_once_and_each_counts_once() {
 }
 
 #[test]
-fn a_match_that_moves_between_its_award_and_its_save_counts_once() {
+fn a_match_that_moves_between_its_award_and_its_snapshot_counts_once() {
     story(|world| {
         let [host, other, _] = create(world, "a");
         ask(world, other, "a", Do::Award).unwrap();

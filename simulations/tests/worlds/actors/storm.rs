@@ -1,4 +1,4 @@
-//! Actors that are asked from all nodes, while one node after the other is killed, paused, cut off or restarted.
+//! Actors that all nodes call, while one node at a time is killed, paused, partitioned or restarted.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -36,9 +36,9 @@ fn keep_asking(world: &mut World, node: &str, outcomes: &Outcomes) {
 }
 
 #[test]
-fn no_two_runs_act_at_a_time_and_each_error_tells_the_truth() {
+fn one_instance_runs_at_a_time_and_each_error_is_accurate() {
     for seed in seeds(0..3) {
-        // Without `majority` a split allows two runs.
+        // Without `majority`, a partition allows two instances.
         let (requires, has_splits) = [(Majority, true), (Any, false), (Any, true)][seed as usize % 3];
         play(fleet(seed, requires), |world| {
             let (mut rng, mut nodes, outcomes) = (SmallRng::seed_from_u64(seed), NODES, Outcomes::default());

@@ -1,4 +1,4 @@
-//! An actor that counts and has a clock, and the log of what all its runs do.
+//! A test actor with a counter and a timer, and the event log of all its instances.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +17,7 @@ use crate::reading::{LONG, secs};
 
 pub(super) const NODES: [&str; 3] = ["n0", "n1", "n2"];
 
-/// No host can begin from a save with this count.
+/// Restoring from a snapshot with this count panics.
 pub(super) const POISON: u64 = 1 << 40;
 
 thread_local! {
@@ -43,11 +43,11 @@ pub(super) struct Tally {
 pub(super) enum Do {
     Read,
     Add(u64),
-    /// Adds one, and logs this word.
+    /// Adds one, and logs this text.
     Mark(String),
-    /// Adds one after so many milliseconds.
+    /// Adds one after this many milliseconds.
     Slowly(u64),
-    /// Has the first of these actors ask the next.
+    /// Forwards a call along this chain of actors.
     Pass(Vec<String>),
     Award,
     Close,
@@ -162,7 +162,7 @@ pub(super) fn play(simulation: Simulation, story: impl FnOnce(&mut World) + Send
     });
 }
 
-/// A story that needs no more than one seed and the default settings.
+/// Runs a scenario with one seed and the default settings.
 pub(super) fn story(story: impl FnOnce(&mut World) + Send) {
     play(fleet(1, HomeRequires::Any), story);
 }
@@ -176,7 +176,7 @@ pub(super) fn on<T: 'static>(world: &mut World, node: &str, call: impl AsyncFnOn
     world.on(node, async move |_| call(tallies).await)
 }
 
-/// A task of a node's process.
+/// Spawns a task in a node's process.
 pub(super) fn spawn<T: 'static>(
     world: &mut World,
     node: &str,
@@ -210,7 +210,7 @@ pub(super) fn host_first(world: &World, asked: &str, id: &str) -> [&'static str;
     nodes
 }
 
-/// What a stream brings until its end.
+/// Collects a stream's updates until it ends.
 pub(super) async fn all(updates: impl Stream<Item = Update<String>>) -> Vec<String> {
     let word = |update| match update {
         Update::Event(word) | Update::Failed(word) => word,
@@ -234,7 +234,7 @@ pub(super) fn assert_one_run_at_a_time() {
     }
 }
 
-/// The nodes on which an actor acts in the next second.
+/// The nodes on which an actor is active during the next second.
 pub(super) fn acting(world: &mut World, id: &str) -> BTreeSet<String> {
     let from = LOG.with_borrow(Vec::len);
     world.run_for(secs(1));
