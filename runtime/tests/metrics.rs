@@ -1,4 +1,4 @@
-//! A game server's own exporter has the figures of its node.
+//! A node's metrics reach the game server's own exporter through the `metrics` facade.
 #![cfg(all(feature = "http", feature = "metrics"))]
 
 use std::collections::BTreeMap;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use headcount::{Node, Presence as _};
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
 
-/// Each metric with its labels, in Prometheus' words.
+/// The current value of each metric, keyed by name and labels in Prometheus style.
 fn heard(snapshotter: &Snapshotter) -> BTreeMap<String, f64> {
     let all = snapshotter.snapshot().into_vec().into_iter();
     all.map(|(key, _, help, value)| {
@@ -25,7 +25,7 @@ fn heard(snapshotter: &Snapshotter) -> BTreeMap<String, f64> {
 }
 
 #[tokio::test]
-async fn the_facade_hears_the_figures_and_that_a_member_is_gone() {
+async fn the_facade_receives_metrics_and_the_departure_of_a_member() {
     let recorder = DebuggingRecorder::new();
     let snapshotter = recorder.snapshotter();
     recorder.install().unwrap();
@@ -51,5 +51,5 @@ async fn the_facade_hears_the_figures_and_that_a_member_is_gone() {
         second.leave().await;
         until(&|now| now.get("headcount_member_up{node=first,member=second}").is_some_and(|up| up.is_nan())).await;
     };
-    tokio::time::timeout(Duration::from_secs(30), wait).await.expect("the facade hears of both in time");
+    tokio::time::timeout(Duration::from_secs(30), wait).await.expect("the facade receives both in time");
 }

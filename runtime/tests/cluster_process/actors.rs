@@ -1,4 +1,4 @@
-//! An actor with a clock, on three processes. Each is this executable again, and all append its ticks to one file.
+//! Actor failover across three processes. Each reruns this test executable and appends the actor's ticks to one file.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -12,7 +12,7 @@ use rustix::process::Signal;
 
 use crate::process::{Node, Plan, free_address};
 
-/// Makes the test a host: its number, the addresses of all, and the file, with blanks between them.
+/// If set, the test acts as a host. The value is its index, all addresses and the file, separated by spaces.
 const HOST: &str = "HOST_OF_A_CLOCK";
 
 struct Clock {
@@ -58,11 +58,11 @@ async fn host(words: &str) {
     let _hosting = clocks.host_with(File::options().append(true).open(words[4]).unwrap()).await.unwrap();
     clocks.create("only").await.unwrap();
     eprintln!("it hosts");
-    // Until the test has ended.
+    // Blocks until the parent test closes standard input.
     std::io::stdin().lines().for_each(drop);
 }
 
-/// Waits for a hundred more ticks. Gives epoch, node and count of all.
+/// Waits for 100 more ticks. Returns the epoch, node and count of every tick so far.
 fn more_ticks(file: &Path) -> Vec<[usize; 3]> {
     let tick =
         |line: &str| line.strip_suffix('\n')?.split(' ').flat_map(str::parse).collect::<Vec<_>>().try_into().ok();
@@ -99,8 +99,8 @@ fn an_actor_outlives_sigstop_and_sigkill_and_ticks_in_one_place() {
 
     let ticks = more_ticks(file.path());
     let runs: Vec<_> = ticks.chunk_by(|a, b| a[..2] == b[..2]).collect();
-    // SIGSTOP may come in the middle of a tick, which the woken process then finishes.
+    // SIGSTOP may arrive in the middle of a tick, which the process finishes when it resumes.
     let late = runs.windows(2).filter(|pair| pair[1][0][0] <= pair[0][0][0]).map(|pair| pair[1].len());
     assert!(late.sum::<usize>() <= 1, "{runs:?}");
-    assert!(runs.len() >= 3 && runs[1..].iter().all(|run| run[0][2] > 1), "each goes on from a save: {runs:?}");
+    assert!(runs.len() >= 3 && runs[1..].iter().all(|run| run[0][2] > 1), "each resumes from a snapshot: {runs:?}");
 }

@@ -1,4 +1,4 @@
-//! Asking a node that runs elsewhere.
+//! `headcount ask`: the remote console.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Output, Stdio};
@@ -14,7 +14,7 @@ pub(crate) fn text(output: &Output) -> String {
 }
 
 #[test]
-fn a_running_node_answers_what_its_console_would() {
+fn the_remote_console_replies_like_the_local_console() {
     let mut nodes = cluster(["a", "b"]);
     assert_eq!(text(&ask(&nodes[0], &["SADD", "lobby", "alice b."])), "(integer) 1\n");
     nodes[1].eventually_shows("SMEMBERS lobby", &["\"alice b.\""]);
@@ -25,7 +25,7 @@ fn a_running_node_answers_what_its_console_would() {
     let refused = ask(&nodes[0], &["INCR", "lobby"]);
     assert!(text(&refused).starts_with("(error) WRONGTYPE"), "{}", text(&refused));
     assert_eq!(refused.status.code(), Some(1));
-    assert_eq!(text(&ask(&nodes[0], &["SISMEMBER lobby 'alice b.'"])), "(integer) 1\n", "a line in one piece");
+    assert_eq!(text(&ask(&nodes[0], &["SISMEMBER lobby 'alice b.'"])), "(integer) 1\n", "a command as one argument");
 
     let mut talking = program();
     talking.args(["ask", nodes[1].address(), "--cluster", "test"]).stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -35,7 +35,7 @@ fn a_running_node_answers_what_its_console_would() {
 }
 
 #[test]
-fn what_is_subscribed_to_at_another_node_is_printed_until_that_node_ends() {
+fn subscribed_messages_are_printed_until_the_node_exits() {
     let [a, mut b] = cluster(["a", "b"]);
     let ask = |words: &[&str]| {
         let mut asking = program();
@@ -65,7 +65,7 @@ fn what_is_subscribed_to_at_another_node_is_printed_until_that_node_ends() {
 }
 
 #[test]
-fn a_session_ends_with_its_node_and_with_its_reader() {
+fn a_session_ends_when_the_node_dies_or_standard_output_closes() {
     let node = Plan::new("a").start();
     let start = || {
         let mut asking = program();
@@ -86,7 +86,7 @@ fn a_session_ends_with_its_node_and_with_its_reader() {
     };
     let (mut unread, says) = start();
     drop(says);
-    // One answer may be under way as nobody reads any more; nothing is asked after that.
+    // One command may be in flight when the reader goes away; no further command is sent.
     unread.stdin.as_mut().unwrap().write_all(b"SREM s 1\nSADD s 2\nSADD s 3\n").unwrap();
     let error = ended(unread);
     assert!(error.contains("standard output is closed"), "{error}");
@@ -99,7 +99,7 @@ fn a_session_ends_with_its_node_and_with_its_reader() {
 }
 
 #[test]
-fn who_cannot_be_asked_is_told_with_the_reason() {
+fn a_refused_connection_is_reported_with_the_reason() {
     let node = Plan::new("a").start();
     let other = program().args(["ask", node.address(), "MEMBERS"]).output().unwrap();
     assert_eq!(other.status.code(), Some(1));

@@ -1,11 +1,11 @@
-//! What is written on one node is read on the others.
+//! Replication of console commands: a write on one node is readable on the others.
 //!
-//! The writers take turns, so that every node writes and every node reads what others wrote. Reads are repeated until
-//! they show what is expected: a write is acknowledged before its way to the peers is over.
+//! The writer rotates, so every node writes and reads the others' writes. Reads are retried until they return the
+//! expected value, because a write is acknowledged before it is replicated.
 
 use crate::process::{Node, cluster, values};
 
-/// Commands that write, and what a command that reads then shows on every node.
+/// Each step: write commands, a read command, and the read's expected reply on every node.
 const STORY: &[(&[&str], &str, &[&str])] = &[
     (&["SET greeting \"hello all\""], "GET greeting", &["\"hello all\""]),
     (&["SET bytes \"\\x00\\xff\\n\""], "GET bytes", &["\"\\x00\\xff\\n\""]),
@@ -61,7 +61,7 @@ fn a_wrong_type_is_an_error_on_every_node_and_changes_nothing() {
 }
 
 #[test]
-fn counters_that_two_nodes_add_to_show_the_sum_on_both() {
+fn increments_on_two_nodes_converge_to_the_sum() {
     let mut nodes = cluster(["a", "b"]);
     for _ in 0..50 {
         nodes[0].ask("INCR games");
@@ -73,7 +73,7 @@ fn counters_that_two_nodes_add_to_show_the_sum_on_both() {
 }
 
 #[test]
-fn all_nodes_show_one_digest_when_nobody_writes_any_more() {
+fn digests_converge_once_writes_stop() {
     let mut nodes = cluster(["a", "b", "c"]);
     for (turn, node) in nodes.iter_mut().enumerate() {
         node.ask(&format!("SADD lobby player-{turn} shared"));
@@ -120,7 +120,7 @@ fn patterns_and_channels_are_known_across_the_cluster() {
 }
 
 #[test]
-fn a_console_answers_in_order_and_survives_nonsense() {
+fn the_console_replies_in_order_and_survives_invalid_input() {
     let [mut node] = cluster(["a"]);
     assert_eq!(node.ask("GET \"open"), ["(error) ERR unbalanced quotes in the line"]);
     assert_eq!(node.ask("JUMP high"), ["(error) ERR unknown command 'jump'"]);
@@ -142,12 +142,12 @@ fn stat(node: &mut Node, name: &str) -> u64 {
 }
 
 #[test]
-fn lists_locks_and_unique_counts_work_from_every_console() {
+fn lists_locks_and_atomic_counters_work_from_every_console() {
     let [mut a, mut b, mut c] = cluster(["a", "b", "c"]);
     assert_eq!(a.ask("RPUSH jobs one two three"), ["(integer) 3"]);
     b.eventually_shows("LLEN jobs", &["(integer) 3"]);
     assert_eq!(b.ask("LPOP jobs"), ["\"one\""]);
-    assert_eq!(b.ask("LRANGE jobs 0 -1"), ["1) \"two\"", "2) \"three\""], "at once on the node that popped");
+    assert_eq!(b.ask("LRANGE jobs 0 -1"), ["1) \"two\"", "2) \"three\""], "the popping node sees it at once");
     assert_eq!(c.ask("BRPOP empty jobs 2.5"), ["1) \"jobs\"", "2) \"three\""]);
     assert_eq!(a.ask("BLPOP jobs 5"), ["1) \"jobs\"", "2) \"two\""]);
     assert_eq!(a.ask("BLPOP jobs 0.01"), ["(nil)"]);

@@ -1,14 +1,14 @@
-//! The demo, as it is seen without a terminal.
+//! `headcount demo` without a terminal.
 //!
-//! Its own checks are the test: it exits with 0 only when every one held. Here it is made sure that it tells so, and
-//! that it does not depend on anybody reading it.
+//! The demo exits with 0 only if all of its own checks pass. These tests verify that it reports this, and that it does
+//! not depend on its output being read.
 
 use std::process::Stdio;
 
 use crate::process::program;
 
 #[test]
-fn the_demo_tells_its_story_in_plain_lines_and_all_its_checks_hold() {
+fn the_demo_prints_plain_lines_and_passes_its_checks() {
     let output = program().args(["demo", "--nodes", "3", "--seconds", "4"]).stdin(Stdio::null()).output().unwrap();
     let told = String::from_utf8_lossy(&output.stdout);
     let failed = String::from_utf8_lossy(&output.stderr);
@@ -22,7 +22,7 @@ fn the_demo_tells_its_story_in_plain_lines_and_all_its_checks_hold() {
 }
 
 #[test]
-fn a_demo_whose_reader_goes_away_still_ends_by_itself() {
+fn the_demo_finishes_when_standard_output_is_closed() {
     let mut command = program();
     command.args(["demo", "--nodes", "2", "--seconds", "4"]).stdin(Stdio::null()).stdout(Stdio::piped());
     let mut child = command.spawn().unwrap();

@@ -1,4 +1,4 @@
-//! The files with which a node runs under systemd and in Kubernetes, with addresses of this machine in place of theirs.
+//! The deployment files for systemd, Compose and Kubernetes, run with loopback addresses substituted.
 
 use std::collections::HashMap;
 use std::process::Command;
@@ -24,7 +24,7 @@ fn leaves(node: &mut Node) {
 }
 
 #[test]
-fn the_command_of_the_unit_starts_a_node_that_leaves_when_it_is_told_to() {
+fn the_systemd_unit_starts_a_node_that_leaves_on_sigterm() {
     let directory = tempfile::tempdir().unwrap();
     let settings = directory.path().join("headcount.toml");
     let plan = Plan::new("a");
@@ -51,9 +51,9 @@ fn the_command_of_the_unit_starts_a_node_that_leaves_when_it_is_told_to() {
 }
 
 #[test]
-fn the_unit_gives_up_when_each_start_waits_for_its_name_in_vain() {
+fn the_unit_reaches_its_start_limit_if_the_node_name_stays_taken() {
     let number = |name: &str| UNIT.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok()).unwrap();
-    // The last question to the seeds may begin just before the time is over.
+    // The last request to the seeds may start just before the timeout expires.
     let start = 2 * headcount::Config::default().join_timeout.as_secs() + number("RestartSec=");
     assert!(start * number("StartLimitBurst=") < number("StartLimitIntervalSec="));
 }
@@ -64,7 +64,7 @@ fn manifest() -> [Value; 4] {
 }
 
 #[test]
-fn the_manifest_uses_this_version_s_image_and_has_room_for_its_data() {
+fn the_manifest_uses_the_current_image_and_enough_memory_and_storage() {
     let [_, _, set, _] = manifest();
     let container = &set["spec"]["template"]["spec"]["containers"][0];
     let image = format!("headcount:{}", headcount::VERSION);
@@ -148,8 +148,8 @@ struct Pod {
     door: String,
 }
 
-/// Starts a pod as the kubelet would: `values` are what the pod's fields and the secret have, and `places` stand for
-/// the addresses and paths of the manifest.
+/// Starts a pod as the kubelet would, with the given values for the pod's fields and secret, and with the given
+/// substitutions for the manifest's addresses and paths.
 fn start(container: &Value, plan: Plan, values: &HashMap<&str, String>, places: &[(&str, &str)]) -> Node {
     let mut variables: Vec<(String, String)> = Vec::new();
     for variable in container["env"].as_sequence().unwrap() {

@@ -1,4 +1,4 @@
-//! `headcount emit`: a packet from a shell to the sockets of a node in this process.
+//! `headcount emit`: sends a packet from a shell to the sockets of a node in this process.
 
 use std::process::Output;
 use std::time::Duration;
@@ -14,7 +14,7 @@ fn emit(args: &[&str]) -> (Option<i32>, String, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_packet_from_a_shell_reaches_a_room_and_a_mistake_is_told() {
+async fn an_emitted_packet_reaches_a_room_and_errors_are_reported() {
     let node = Node::builder("a").listen("127.0.0.1:0").cluster("demo").start().await.unwrap();
     node.ready().await.unwrap();
     let mut alice = node.rooms("/").await.unwrap().connect("alice", "").await.unwrap();

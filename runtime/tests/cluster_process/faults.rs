@@ -1,7 +1,7 @@
-//! Crashes, stops, returns and goodbyes.
+//! Crashes, pauses, restarts and graceful leaves.
 //!
-//! What a fault must not do is looked for as long as the test waits for what it must do: a node that says goodbye is
-//! never seen as down, and a node that is down loses nothing but its visibility.
+//! While a test waits for the expected effect of a fault, it also checks for forbidden ones: a node that leaves
+//! gracefully is never seen as Down, and the entries of a Down node are hidden but not lost.
 
 use std::thread;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use crate::process::{cluster, state_of};
 
 #[test]
-fn after_kill_9_owned_rows_vanish_and_shared_rows_stay() {
+fn after_sigkill_ephemeral_entries_disappear_and_shared_entries_remain() {
     let [mut a, mut b, mut c] = cluster(["a", "b", "c"]);
     c.ask("SADD lobby carol");
     c.ask("OWNED SADD lobby chris");
@@ -27,12 +27,12 @@ fn after_kill_9_owned_rows_vanish_and_shared_rows_stay() {
         node.eventually_shows("SMEMBERS lobby", &["\"carol\""]);
         node.eventually_shows("EXISTS player:chris", &["(integer) 0"]);
         assert_eq!(node.ask("GET games"), ["\"7\""]);
-        assert_eq!(state_of(&node.ask("MEMBERS"), "c"), Some("down"), "a suspicion hides, and destroys nothing");
+        assert_eq!(state_of(&node.ask("MEMBERS"), "c"), Some("down"), "c is Down, not yet Gone");
     }
 }
 
 #[test]
-fn a_restarted_node_has_caught_up_before_it_says_ready() {
+fn a_restarted_node_catches_up_before_it_reports_ready() {
     let [mut a, mut b, c] = cluster(["a", "b", "c"]);
     let plan = c.kill();
     for number in 0..500 {
@@ -45,12 +45,12 @@ fn a_restarted_node_has_caught_up_before_it_says_ready() {
     let ready = c.ready();
     assert!(ready.starts_with(&format!("ready c {} cluster=test members=", plan.address)), "{ready}");
     assert!(ready.contains("by=synchronised("), "{ready}");
-    assert_eq!(c.ask("SCARD lobby"), ["(integer) 500"], "at once, not eventually");
+    assert_eq!(c.ask("SCARD lobby"), ["(integer) 500"], "readable as soon as it is ready");
     assert_eq!(c.ask("GET games"), ["\"5\""]);
 }
 
 #[test]
-fn a_node_that_was_killed_and_restarted_counts_on_from_what_it_had_passed_on() {
+fn a_restarted_node_continues_a_counter_from_its_replicated_increments() {
     let [mut a, mut b] = cluster(["a", "b"]);
     b.ask("INCRBY games 10");
     b.ask("OWNED SADD online bob");
@@ -65,7 +65,7 @@ fn a_node_that_was_killed_and_restarted_counts_on_from_what_it_had_passed_on() {
 }
 
 #[test]
-fn a_stopped_node_is_down_and_when_continued_nothing_of_it_is_lost_or_doubled() {
+fn a_paused_node_is_down_and_resumes_without_lost_or_duplicated_writes() {
     let [mut a, mut b, mut c] = cluster(["a", "b", "c"]);
     c.ask("OWNED SADD online chris");
     for node in [&mut a, &mut b] {
@@ -74,7 +74,7 @@ fn a_stopped_node_is_down_and_when_continued_nothing_of_it_is_lost_or_doubled() 
     for _ in 0..100 {
         c.ask("INCR games");
     }
-    // Stopped at once after the last reply: what was acknowledged may or may not have left the process.
+    // Paused right after the last reply, so acknowledged writes may or may not have been replicated.
     c.stop();
     for node in [&mut a, &mut b] {
         node.eventually_shows("SMEMBERS online", &["(empty array)"]);
@@ -96,7 +96,7 @@ fn a_stopped_node_is_down_and_when_continued_nothing_of_it_is_lost_or_doubled() 
 }
 
 #[test]
-fn sigterm_leaves_gracefully_and_the_others_see_it_go_without_it_being_down() {
+fn sigterm_and_sigint_leave_gracefully_without_being_seen_as_down() {
     for signal in [Signal::TERM, Signal::INT] {
         let [mut a, mut b] = cluster(["a", "b"]);
         b.ask("OWNED SADD online bob");
@@ -105,7 +105,7 @@ fn sigterm_leaves_gracefully_and_the_others_see_it_go_without_it_being_down() {
         assert!(b.exit().success());
         a.eventually("MEMBERS", "b is gone", |lines| {
             let state = state_of(lines, "b");
-            assert_ne!(state, Some("down"), "a goodbye is no suspicion");
+            assert_ne!(state, Some("down"), "a node that leaves is never Down");
             state != Some("up")
         });
         a.eventually_shows("SMEMBERS online", &["(empty array)"]);
@@ -113,7 +113,7 @@ fn sigterm_leaves_gracefully_and_the_others_see_it_go_without_it_being_down() {
 }
 
 #[test]
-fn signals_that_keep_coming_end_a_leave_that_waits_for_a_stopped_peer() {
+fn repeated_signals_abort_a_leave_that_waits_for_a_paused_peer() {
     let [mut a, mut b] = cluster(["a", "b"]);
     b.ask("SADD linked yes");
     a.eventually_shows("SMEMBERS linked", &["\"yes\""]);
@@ -127,13 +127,13 @@ fn signals_that_keep_coming_end_a_leave_that_waits_for_a_stopped_peer() {
     assert_eq!(a.exit().code(), Some(130));
 }
 
-/// Everything was confirmed, so such a line would send an operator after a loss that never happened.
+/// Every write was confirmed, so such a log line would make an operator look for a loss that never happened.
 #[test]
-fn nodes_that_leave_at_once_beside_a_dead_one_tell_neither_that_they_were_given_up_nor_that_writes_may_be_lost() {
+fn simultaneous_leaves_beside_a_dead_node_log_no_false_timeout_or_loss() {
     let [mut a, mut b, c] = cluster(["a", "b", "c"]);
     a.ask("SADD lobby alice");
     b.eventually_shows("SMEMBERS lobby", &["\"alice\""]);
-    a.eventually("STATS", "b has it", |lines| lines.contains(&"unconfirmed_ops:0".to_owned()));
+    a.eventually("STATS", "b confirms the write", |lines| lines.contains(&"unconfirmed_ops:0".to_owned()));
     c.kill();
     for node in [&mut a, &mut b] {
         node.eventually("MEMBERS", "c is down", |lines| state_of(lines, "c") == Some("down"));
@@ -152,7 +152,7 @@ fn nodes_that_leave_at_once_beside_a_dead_one_tell_neither_that_they_were_given_
 }
 
 #[test]
-fn a_node_that_leaves_beside_a_stopped_one_tells_of_the_writes_that_nobody_has() {
+fn a_leave_beside_a_paused_peer_logs_the_unreplicated_writes() {
     let [mut a, b] = cluster(["a", "b"]);
     b.stop();
     a.ask("SADD lobby alice");
@@ -162,7 +162,7 @@ fn a_node_that_leaves_beside_a_stopped_one_tells_of_the_writes_that_nobody_has()
 }
 
 #[test]
-fn quit_leaves_as_a_signal_does() {
+fn quit_leaves_gracefully() {
     let [mut a, mut b] = cluster(["a", "b"]);
     b.send("QUIT\n");
     assert!(b.exit().success());
@@ -174,7 +174,7 @@ fn quit_leaves_as_a_signal_does() {
 }
 
 #[test]
-fn a_node_that_left_can_come_back_under_its_name() {
+fn a_node_that_left_can_rejoin_under_the_same_name() {
     let [mut a, mut b] = cluster(["a", "b"]);
     b.ask("SADD lobby bob");
     b.send("QUIT\n");

@@ -1,4 +1,4 @@
-//! Nodes that know how many belong together.
+//! `fleet_size`: nodes that wait for the expected number of members before they are ready.
 
 use crate::ask::{ask, text};
 use crate::http::get;
@@ -6,7 +6,7 @@ use crate::keys::{keygen, with};
 use crate::process::{Plan, free_address, plans};
 
 #[test]
-fn a_node_without_its_fleet_says_why_it_is_not_ready_and_goes_on_when_told_to() {
+fn a_node_below_fleet_size_reports_why_it_waits_and_continues_on_proceed() {
     let door = free_address();
     let flags = ["--fleet-size", "3", "--join-timeout", "100ms", "--http", &door];
     let mut node = Plan::new("a").seeds([&Plan::new("elsewhere")]).flags(&flags).spawn();
@@ -28,11 +28,11 @@ fn a_node_without_its_fleet_says_why_it_is_not_ready_and_goes_on_when_told_to() 
 }
 
 #[test]
-fn two_of_three_with_another_key_begin_no_second_fleet() {
+fn two_of_three_nodes_with_another_key_do_not_form_a_second_cluster() {
     let directory = tempfile::tempdir().unwrap();
     let [a, b, c] = plans(["a", "b", "c"]);
     let [old, new] = [keygen(), keygen()].map(|key| format!("keys = [{:?}]\nfleet_size = 3", key.trim()));
-    // Before the old node: two that are refused from their start never get as far as accepting each other.
+    // Started before the old node: two nodes that are refused from the start never get to accept each other.
     let mut first = with(b, &new, &directory).spawn();
     first.logs("listens at");
     let survivor = with(a.clone().without_seeds(), &old, &directory).spawn();
@@ -48,7 +48,7 @@ fn two_of_three_with_another_key_begin_no_second_fleet() {
 }
 
 #[test]
-fn a_seed_with_another_key_learns_of_the_older_fleet_by_its_calls() {
+fn a_seed_with_another_key_detects_the_older_cluster_when_contacted() {
     let directory = tempfile::tempdir().unwrap();
     let [old, new] = [keygen(), keygen()].map(|key| format!("keys = [{:?}]\nfleet_size = 3", key.trim()));
     let seed = Plan::new("seed");

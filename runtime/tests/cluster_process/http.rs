@@ -1,11 +1,11 @@
-//! What a node tells over HTTP.
+//! A node's HTTP endpoints.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 use crate::process::{Node, Plan, free_address};
 
-/// The status and the body of an answer.
+/// Sends a GET request and returns the response's status and body.
 pub(crate) fn get(address: &str, path: &str, header: &str) -> (u16, String) {
     let answer = send(address, &format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n{header}\r\n"));
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
@@ -23,7 +23,7 @@ fn start(name: &str, http: &str, seeds: &[&Plan]) -> Node {
 }
 
 #[test]
-fn probes_and_scrapers_get_what_they_ask_for() {
+fn probes_metrics_and_json_routes_report_the_node_state() {
     let first = Plan::new("a");
     let [door, other] = [free_address(), free_address()];
     let mut a = first.clone().flags(&["--http", &door]).start();
@@ -86,7 +86,7 @@ fn members_and_metrics_show_the_version_of_each_node() {
 }
 
 #[test]
-fn the_metrics_have_the_resident_size_and_with_a_data_dir_the_free_space() {
+fn metrics_include_resident_memory_and_with_a_data_dir_free_disk_space() {
     let data_dir = tempfile::tempdir().unwrap();
     let [with_disk, without] = [free_address(), free_address()];
     let _a = Plan::new("a").flags(&["--http", &with_disk, "--data-dir", data_dir.path().to_str().unwrap()]).start();
@@ -111,7 +111,7 @@ fn json(address: &str, path: &str) -> serde_json::Value {
 }
 
 #[test]
-fn one_node_tells_of_all_that_are_up() {
+fn one_node_reports_on_all_nodes_that_are_up() {
     let first = Plan::new("a");
     let door = free_address();
     let mut a = first.clone().start();
@@ -124,7 +124,7 @@ fn one_node_tells_of_all_that_are_up() {
     }
     let all = json(&door, "/all/overview");
     assert_eq!(all["a"]["answer"]["busiest_keys"][0]["name"], "lobby", "{all}");
-    assert_eq!(all["b"]["answer"]["busiest_keys"], serde_json::json!([]), "it counts what it writes itself");
+    assert_eq!(all["b"]["answer"]["busiest_keys"], serde_json::json!([]), "only local writes are counted");
     assert_eq!(get(&door, "/all/key", "").0, 400);
     for path in ["/all", "/all/metrics", "/all/all/stats", "/allstats"] {
         assert_eq!(get(&door, path, "").0, 404, "{path}");
@@ -133,13 +133,13 @@ fn one_node_tells_of_all_that_are_up() {
     b.eventually_shows("SCARD lobby", &["(integer) 0"]);
     let troubled = json(&door, "/all/overview");
     assert_eq!(troubled["b"]["answer"]["troubles"]["a"], "silent", "{troubled}");
-    assert!(troubled["a"].is_null(), "who is silent is not asked: {troubled}");
+    assert!(troubled["a"].is_null(), "a Down node is not queried: {troubled}");
     let warnings = troubled["b"]["answer"]["warnings"].as_array().unwrap();
     assert!(warnings.iter().any(|warning| warning["text"].as_str().unwrap().contains("is silent")), "{warnings:?}");
 }
 
 #[test]
-fn a_foreign_name_for_this_machine_reads_nothing() {
+fn a_foreign_host_header_is_refused() {
     let door = free_address();
     let _node = start("a", &door, &[]);
     let ask = |host: &str| {
@@ -157,7 +157,7 @@ fn a_foreign_name_for_this_machine_reads_nothing() {
 }
 
 #[test]
-fn what_is_more_than_a_probe_needs_the_token_where_there_is_one() {
+fn routes_other_than_probes_require_the_configured_token() {
     let door = free_address();
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("h.toml");
@@ -202,7 +202,7 @@ fn a_probe_does_not_wait_for_idle_connections_to_end() {
     };
     let mut others: Vec<TcpStream> = says.map(connect).collect();
     assert_eq!([get(&door, "/health", "").0, get(&door, "/ready", "").0], [200, 200]);
-    // A hundred idle ones came between this and the probes, and it is still served.
+    // This connection is still served, although 100 idle ones were opened between it and the probes.
     write!(others[450], "GET /health HTTP/1.0\r\n\r\n").unwrap();
     assert!(std::io::read_to_string(&others[450]).unwrap().ends_with("ok\n"));
 }

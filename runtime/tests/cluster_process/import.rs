@@ -1,4 +1,4 @@
-//! `headcount import`: a Redis copied into a running cluster, told to people, and cut off.
+//! `headcount import`: copying a Redis into a running cluster, its output, and interruptions.
 
 use std::process::{Output, Stdio};
 
@@ -12,20 +12,20 @@ fn url(server: &Server) -> String {
     format!("redis://127.0.0.1:{}/0", server.port)
 }
 
-/// Runs an import from a Redis into the cluster of a node to its end.
+/// Runs an import from a Redis into a node's cluster and waits for it to exit.
 fn import(from: &str, into: &Node, flags: &[&str]) -> Output {
     let mut command = program();
     command.args(["import", from, "--seeds", &into.plan.address]).args(flags);
     command.env("HEADCOUNT_CLUSTER", "test").stdin(Stdio::null()).output().unwrap()
 }
 
-/// Exit code, what was told, and why it failed.
+/// The exit code, standard output and standard error.
 fn told(output: &Output) -> (Option<i32>, String, String) {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (output.status.code(), text(&output.stdout), text(&output.stderr))
 }
 
-/// Fills a Redis with lists `l:1` and so on, each of two elements, of which a second copy would show.
+/// Fills a Redis with lists `l:1`, `l:2`, ... of two elements each, so that a duplicate import is detectable.
 async fn fill(server: &Server, lists: u32) {
     let script = "for n = 1, ARGV[1] do redis.call('RPUSH', 'l:' .. n, n, 'end') end return 1";
     server.other(&["EVAL", script, "0", &lists.to_string()]).await;
@@ -37,7 +37,7 @@ fn keys(node: &mut Node) -> u32 {
 }
 
 #[tokio::test]
-async fn a_cluster_gets_what_the_redis_has_and_the_importer_leaves() {
+async fn an_import_copies_the_redis_and_the_importer_leaves() {
     let server = Server::start().await;
     for command in [
         &["SET", "greeting", "hello\r\n\u{1}"][..],
@@ -62,14 +62,14 @@ async fn a_cluster_gets_what_the_redis_has_and_the_importer_leaves() {
         let ttl = node.ask("TTL room:jobs").concat();
         assert!(ttl.starts_with("(integer) 9") || ttl == "(integer) 1000", "{ttl}");
         node.eventually("MEMBERS", "the importer is gone", |lines| {
-            assert_ne!(state_of(lines, "import"), Some("down"), "it says goodbye");
+            assert_ne!(state_of(lines, "import"), Some("down"), "it leaves gracefully");
             state_of(lines, "import").is_none()
         });
     }
 }
 
 #[tokio::test]
-async fn what_cannot_be_taken_is_named_before_and_after_and_the_exit_code_says_so() {
+async fn keys_that_cannot_be_copied_are_listed_and_the_exit_code_is_1() {
     let server = Server::start().await;
     for command in [&["ZADD", "ranks", "1", "alice"][..], &["XADD", "log", "*", "f", "v"], &["SET", "k", "v"]] {
         server.other(command).await;
@@ -96,7 +96,7 @@ async fn what_cannot_be_taken_is_named_before_and_after_and_the_exit_code_says_s
 }
 
 #[tokio::test]
-async fn an_importer_killed_with_kill_9_is_run_again_and_nothing_is_doubled() {
+async fn rerunning_a_killed_import_duplicates_nothing() {
     const LISTS: u32 = 30_000;
     let server = Server::start().await;
     fill(&server, LISTS).await;
@@ -104,7 +104,7 @@ async fn an_importer_killed_with_kill_9_is_run_again_and_nothing_is_doubled() {
     let mut command = program();
     command.args(["import", &url(&server), "--cluster", "test", "--seeds", &a.plan.address]);
     let importer = Node::spawn(Plan::new("import"), command);
-    b.eventually("STATS", "some keys are there", |lines| {
+    b.eventually("STATS", "some keys are imported", |lines| {
         lines.iter().any(|line| line.strip_prefix("keys:").is_some_and(|keys| keys.parse::<u32>().unwrap() >= 500))
     });
     importer.kill();
@@ -113,7 +113,7 @@ async fn an_importer_killed_with_kill_9_is_run_again_and_nothing_is_doubled() {
     assert_eq!(code, Some(0), "{summary}{error}");
     assert!(summary.ends_with(" were there already\n"), "{summary}");
     for node in [&mut a, &mut b] {
-        node.eventually("STATS", "all keys are there", |lines| lines.contains(&format!("keys:{LISTS}")));
+        node.eventually("STATS", "all keys are imported", |lines| lines.contains(&format!("keys:{LISTS}")));
         for n in (1..=LISTS).step_by(97) {
             assert_eq!(node.ask(&format!("LRANGE l:{n} 0 -1")), [format!("1) \"{n}\""), "2) \"end\"".to_owned()]);
         }
@@ -123,17 +123,17 @@ async fn an_importer_killed_with_kill_9_is_run_again_and_nothing_is_doubled() {
 }
 
 #[tokio::test]
-async fn a_redis_killed_in_the_middle_and_a_second_importer_end_with_words() {
+async fn a_second_importer_and_a_killed_redis_fail_with_clear_errors() {
     let mut server = Server::start().await;
     fill(&server, 30_000).await;
     let [mut a] = cluster(["a"]);
     let mut command = program();
     command.args(["import", &url(&server), "--cluster", "test", "--seeds", &a.plan.address]);
     let mut importer = Node::spawn(Plan::new("import"), command);
-    a.eventually("STATS", "some keys are there", |lines| {
+    a.eventually("STATS", "some keys are imported", |lines| {
         lines.iter().any(|line| line.strip_prefix("keys:").is_some_and(|keys| keys.parse::<u32>().unwrap() >= 500))
     });
-    // So that it does not end before the second has been refused.
+    // Keeps the first importer running until the second has been refused.
     server.other(&["CLIENT", "PAUSE", "20000", "ALL"]).await;
     let (code, _, error) = told(&import(&url(&server), &a, &["--join-timeout", "500ms"]));
     assert!(code == Some(1) && error.contains("already has this node's name"), "{error}");
@@ -146,32 +146,32 @@ async fn a_redis_killed_in_the_middle_and_a_second_importer_end_with_words() {
     fill(&server, 30_000).await;
     let (code, summary, error) = told(&import(&url(&server), &a, &[]));
     assert_eq!(code, Some(0), "{summary}{error}");
-    a.eventually("STATS", "all keys are there", |lines| lines.contains(&"keys:30000".to_owned()));
+    a.eventually("STATS", "all keys are imported", |lines| lines.contains(&"keys:30000".to_owned()));
 }
 
 #[tokio::test]
-async fn a_signal_stops_an_importer_which_says_goodbye_and_how_to_go_on() {
+async fn an_interrupted_importer_leaves_gracefully_and_explains_how_to_resume() {
     let server = Server::start().await;
     fill(&server, 30_000).await;
     let [mut a] = cluster(["a"]);
     let mut command = program();
     command.args(["import", &url(&server), "--cluster", "test", "--seeds", &a.plan.address]);
     let mut importer = Node::spawn(Plan::new("import"), command);
-    a.eventually("STATS", "some keys are there", |lines| {
+    a.eventually("STATS", "some keys are imported", |lines| {
         lines.iter().any(|line| line.strip_prefix("keys:").is_some_and(|keys| keys.parse::<u32>().unwrap() >= 500))
     });
-    server.other(&["CLIENT", "PAUSE", "20000", "ALL"]).await; // so that it does not end before
+    server.other(&["CLIENT", "PAUSE", "20000", "ALL"]).await; // keeps the importer running
     importer.signal(Signal::INT);
     assert_eq!(importer.exit().code(), Some(130));
     assert!(importer.log().contains("run the same command again to go on"), "{}", importer.log());
     a.eventually("MEMBERS", "the importer is gone", |lines| {
-        assert_ne!(state_of(lines, "import"), Some("down"), "it says goodbye");
+        assert_ne!(state_of(lines, "import"), Some("down"), "it leaves gracefully");
         state_of(lines, "import").is_none()
     });
 }
 
 #[tokio::test]
-async fn an_import_that_cannot_begin_says_why() {
+async fn an_import_that_cannot_start_reports_why() {
     let server = Server::start_with(&["--requirepass", "secret"]).await;
     let [a] = cluster(["a"]);
     let nowhere = format!("redis://127.0.0.1:{}/0", free_port());
@@ -191,7 +191,7 @@ async fn an_import_that_cannot_begin_says_why() {
 }
 
 #[tokio::test]
-async fn an_import_reads_its_redis_as_the_settings_say() {
+async fn an_import_uses_the_redis_settings() {
     let server = Server::start().await;
     for key in ["game:lobby", "game:room", "of another game"] {
         server.other(&["SET", key, "v"]).await;

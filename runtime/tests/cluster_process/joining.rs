@@ -1,7 +1,6 @@
-//! Finding the cluster: seeds that live, seeds that do not, and refusals.
+//! Joining a cluster: reachable seeds, unreachable seeds, and refusals.
 //!
-//! A node that is refused exits with 1, and its error names the reason and the address. The node that refuses it goes
-//! on as if nothing had happened.
+//! A refused node exits with 1, and its error names the reason and the address. The refusing node is unaffected.
 
 use std::net::TcpListener;
 
@@ -28,7 +27,7 @@ fn a_node_without_seeds_is_ready_as_the_first() {
     assert!(told[0].contains(" INFO ") && told[0].contains("give every node the same `seeds`"), "{told:?}");
 }
 
-/// Nodes that all have only themselves as seeds are clusters of one each, which an operator must learn from the log.
+/// Nodes that list only themselves as seeds form one-node clusters. The log must warn the operator.
 #[test]
 fn a_node_whose_seeds_name_only_itself_warns_that_it_serves_alone() {
     let plan = Plan::new("a");
@@ -42,9 +41,9 @@ fn a_node_whose_seeds_name_only_itself_warns_that_it_serves_alone() {
     node.eventually("MEMBERS", "b is up", |lines| state_of(lines, "b") == Some("up"));
 }
 
-/// A first node that has no seeds is empty for a moment when it starts again.
+/// A first node without seeds would be briefly empty after a restart.
 #[test]
-fn nodes_that_all_have_the_same_seeds_find_each_other_and_the_first_comes_back_to_the_others() {
+fn nodes_with_identical_seeds_join_and_the_first_resynchronises_on_restart() {
     let bare = ["a", "b"].map(Plan::new);
     let plans = bare.clone().map(|plan| plan.seeds(&bare));
     let mut nodes = plans.map(|plan| plan.spawn());
@@ -57,12 +56,12 @@ fn nodes_that_all_have_the_same_seeds_find_each_other_and_the_first_comes_back_t
     second.eventually_shows("SMEMBERS lobby", &["\"alice\""]);
     let mut first = first.kill().spawn();
     assert!(first.ready().ends_with(" by=synchronised(b)"));
-    assert_eq!(first.ask("SMEMBERS lobby"), ["1) \"alice\""], "at once, not eventually");
+    assert_eq!(first.ask("SMEMBERS lobby"), ["1) \"alice\""], "readable as soon as it is ready");
 }
 
-/// An operator who wonders why a node does not get ready can ask it.
+/// An operator can query a node to find out why it is not ready.
 #[test]
-fn members_and_stats_are_told_before_a_node_is_ready_and_commands_wait() {
+fn members_and_stats_work_before_a_node_is_ready_and_data_commands_wait() {
     let dead = Plan::new("dead");
     let mut node = Plan::new("a").seeds([&dead]).flags(&["--join-timeout", "5m"]).spawn();
     assert!(node.ask("STATS").contains(&"keys:0".to_owned()));
@@ -70,12 +69,12 @@ fn members_and_stats_are_told_before_a_node_is_ready_and_commands_wait() {
     node.send("SADD lobby alice\n");
     let _dead = dead.spawn();
     node.ready();
-    assert_eq!(node.message(), "(integer) 1", "after the line that says ready");
+    assert_eq!(node.message(), "(integer) 1", "the reply follows the ready line");
 }
 
-/// A long name travels in a shorter form, which peers show; the node itself shows the whole.
+/// A long name is shortened on the wire. Peers show the short form; the node itself shows the full name.
 #[test]
-fn nodes_with_the_names_of_pods_find_each_other() {
+fn nodes_with_long_pod_names_find_each_other() {
     let names = ["game-server-eu-west-1-7d9f8b6c5d-x2x9k", "game-server-eu-west-1-7d9f8b6c5d-p7q4z"];
     let known_as = names.map(|name| NodeId::new(name).unwrap().as_str().to_owned());
     let mut nodes = plans(names).map(|plan| plan.spawn());
@@ -119,16 +118,16 @@ fn two_nodes_started_at_once_with_each_other_as_the_only_seed_find_each_other() 
     for node in &mut nodes {
         node.eventually_shows("SMEMBERS lobby", &["\"alice\"", "\"bob\""]);
     }
-    // Of two that are started together one does not answer at first: that is no trouble.
+    // When two nodes start together, one does not respond at first. That must not cause a warning.
     for node in &nodes {
         let warned: Vec<String> = node.log_lines("seed ").into_iter().filter(|line| line.contains(" WARN ")).collect();
         assert!(warned.is_empty(), "{warned:#?}");
     }
 }
 
-/// *No seed was reached* would send the operator to the firewall, though the seed has only left.
+/// "No seed was reached" would make the operator check the firewall, although the seed has merely left.
 #[test]
-fn a_seed_that_has_left_is_missing_and_was_reached() {
+fn a_seed_that_left_is_logged_as_missing_rather_than_never_reached() {
     let b = Plan::new("b");
     let a = Plan::new("a").seeds([&b]).flags(&["--join-timeout", "2s"]);
     let mut first = a.spawn();
@@ -142,7 +141,7 @@ fn a_seed_that_has_left_is_missing_and_was_reached() {
 }
 
 #[test]
-fn a_dead_seed_in_the_list_is_told_once_and_holds_nobody_up() {
+fn a_dead_seed_is_logged_once_and_does_not_block_joining() {
     let dead = Plan::new("dead");
     let a = Plan::new("a");
     let mut first = a.start();
@@ -150,16 +149,16 @@ fn a_dead_seed_in_the_list_is_told_once_and_holds_nobody_up() {
     let mut second = Plan::new("b").seeds([&dead, &a]).flags(&["--join-timeout", "1s"]).start();
     assert_eq!(second.ask("SMEMBERS lobby"), ["1) \"alice\""]);
     second.logs(&format!("seed {} has not been reached for 1s", dead.address));
-    // Several rounds of gossip and of probes later it has still been told only once.
+    // Several gossip and probe rounds later, the warning has still been logged only once.
     first.ask("INCR later");
     second.eventually_shows("GET later", &["\"1\""]);
     let told = second.log_lines(&dead.address);
     assert_eq!(told.len(), 2, "{told:#?}");
-    assert!(told[0].contains(" INFO ") && told[1].contains(" WARN "), "at first it may be starting: {told:#?}");
+    assert!(told[0].contains(" INFO ") && told[1].contains(" WARN "), "INFO first, then WARN: {told:#?}");
 }
 
 #[test]
-fn a_node_that_reaches_no_seed_goes_on_alone_says_so_and_merges_when_one_appears() {
+fn a_node_that_reaches_no_seed_warns_starts_alone_and_merges_later() {
     let late = Plan::new("late");
     let mut alone = Plan::new("alone").seeds([&late]).flags(&["--join-timeout", "500ms"]).spawn();
     assert!(alone.ready().ends_with("members=1 by=alone"));
@@ -174,7 +173,7 @@ fn a_node_that_reaches_no_seed_goes_on_alone_says_so_and_merges_when_one_appears
 }
 
 #[test]
-fn with_require_join_a_node_that_reaches_nobody_fails_and_lists_what_it_tried() {
+fn with_require_join_unreachable_seeds_are_fatal_and_are_listed() {
     let [dead, other] = ["dead", "other"].map(Plan::new);
     let plan = Plan::new("a").seeds([&dead, &other]).flags(&["--join-timeout", "500ms", "--require-join"]);
     let mut node = plan.spawn();
@@ -184,7 +183,7 @@ fn with_require_join_a_node_that_reaches_nobody_fails_and_lists_what_it_tried() 
 }
 
 #[test]
-fn a_node_that_waits_for_one_that_has_just_died_says_so_under_its_own_name() {
+fn a_joiner_that_waits_for_a_dead_node_logs_this_under_its_own_name() {
     let [a, _b, c] = cluster(["a", "b", "c"]);
     c.kill();
     let joiner = Plan::new("joiner").seeds([&a.plan]).start();
@@ -193,7 +192,7 @@ fn a_node_that_waits_for_one_that_has_just_died_says_so_under_its_own_name() {
 }
 
 #[test]
-fn a_seed_of_another_cluster_refuses_and_the_refused_says_why() {
+fn a_node_refused_by_another_cluster_reports_why() {
     let a = Plan::new("a").cluster("arena");
     let mut first = a.start();
     let mut second = Plan::new("b").cluster("castle").seeds([&a]).spawn();
@@ -204,7 +203,7 @@ fn a_seed_of_another_cluster_refuses_and_the_refused_says_why() {
 }
 
 #[test]
-fn a_node_that_requires_less_of_homes_than_the_cluster_is_refused_in_words() {
+fn a_node_with_a_weaker_home_requires_is_refused_with_the_reason() {
     let a = Plan::new("a").flags(&["--home-requires", "majority"]);
     let mut first = a.start();
     let mut second = Plan::new("b").seeds([&a]).spawn();
@@ -215,7 +214,7 @@ fn a_node_that_requires_less_of_homes_than_the_cluster_is_refused_in_words() {
 }
 
 #[test]
-fn a_second_process_with_the_name_of_a_live_node_is_refused_in_words() {
+fn a_duplicate_node_name_is_refused_with_the_reason() {
     let a = Plan::new("a");
     let b = Plan::new("b").seeds([&a]);
     let mut first = a.start();
@@ -229,7 +228,7 @@ fn a_second_process_with_the_name_of_a_live_node_is_refused_in_words() {
 }
 
 #[test]
-fn when_clusters_with_a_node_of_the_same_name_merge_the_one_that_started_first_stops_and_says_why() {
+fn when_clusters_merge_the_older_of_two_nodes_with_one_name_exits() {
     let (one, other) = (Plan::new("b"), Plan::new("b"));
     let mut first = one.start();
     let mut second = other.start();
@@ -244,7 +243,7 @@ fn when_clusters_with_a_node_of_the_same_name_merge_the_one_that_started_first_s
 }
 
 #[test]
-fn a_port_in_use_is_told_with_the_address() {
+fn a_port_in_use_is_reported_with_the_address() {
     let plan = Plan::new("a");
     let _taken = TcpListener::bind(&plan.address).unwrap();
     let mut node = plan.spawn();

@@ -1,4 +1,4 @@
-//! Clusters with a key: who gets in, who does not, and how a key is changed under way.
+//! Cluster keys: which nodes are admitted, and enabling a key in a running cluster.
 
 use std::fs;
 
@@ -18,7 +18,7 @@ pub(crate) fn with(plan: Plan, settings: &str, directory: &tempfile::TempDir) ->
 }
 
 #[test]
-fn a_node_without_the_key_and_one_with_another_are_refused_in_words_and_see_nothing() {
+fn nodes_with_no_key_or_a_wrong_key_are_refused_with_the_reason() {
     let directory = tempfile::tempdir().unwrap();
     let (key, other) = (keygen(), keygen());
     assert_ne!(key, other);
@@ -51,7 +51,7 @@ fn a_node_without_the_key_and_one_with_another_are_refused_in_words_and_see_noth
     assert!(nodes.iter().all(|node| !node.log().contains(&key)), "no key is in a log");
 }
 
-/// Starts the nodes one after the other with other settings, as an operator does.
+/// Performs a rolling restart with new settings.
 fn roll(nodes: Vec<Node>, plans: &[Plan], settings: &str, directory: &tempfile::TempDir) -> Vec<Node> {
     let restarted = nodes.into_iter().zip(plans).map(|(mut node, plan)| {
         node.signal(rustix::process::Signal::TERM);
@@ -68,7 +68,7 @@ fn roll(nodes: Vec<Node>, plans: &[Plan], settings: &str, directory: &tempfile::
 }
 
 #[test]
-fn a_running_cluster_gets_its_first_key_by_three_rolling_restarts_and_keeps_its_data() {
+fn three_rolling_restarts_enable_a_key_without_data_loss() {
     let directory = tempfile::tempdir().unwrap();
     let key = keygen();
     let plans = plans(["a", "b", "c"]);
@@ -87,7 +87,7 @@ fn a_running_cluster_gets_its_first_key_by_three_rolling_restarts_and_keeps_its_
 }
 
 #[test]
-fn files_of_keys_are_read_as_windows_saves_them_and_public_ones_are_warned_of() {
+fn key_files_accept_windows_encodings_and_warn_if_world_readable() {
     let directory = tempfile::tempdir().unwrap();
     let (file, text) = (directory.path().join("keys"), format!("\u{feff}# ours\r\n{}\r\n", keygen().trim()));
     let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();

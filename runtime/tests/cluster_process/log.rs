@@ -1,4 +1,4 @@
-//! What the log says of nodes that are killed or stand still: that they are silent, and nothing of the network.
+//! Logging of killed and paused nodes: they are reported as silent, not as a network problem.
 
 use rustix::process::Signal;
 
@@ -38,7 +38,7 @@ fn lose(count: usize, killed: usize) {
 }
 
 #[test]
-fn a_killed_node_and_a_frozen_one_are_no_trouble_of_the_network() {
+fn killed_and_paused_nodes_are_not_logged_as_network_problems() {
     lose(4, 1);
 }
 

@@ -1,34 +1,33 @@
-//! The program as its users have it: real processes on loopback, commands on standard input, replies on standard
-//! output.
+//! End-to-end tests of the CLI: real processes on loopback, commands on standard input, replies on standard output.
 //!
-//! No test here relies on a span of time being long enough: everything is waited for, and what must not happen is
-//! looked for in each answer on the way. When something fails, the logs of all processes of the test are shown.
+//! No test relies on a fixed delay: each polls for its condition and checks every intermediate reply for forbidden
+//! states. A failing test prints the logs of all its processes.
 //!
-//! - `process`: one `headcount node`, and the addresses for it
-//! - `actors`: hosts of an actor that are killed or stopped
-//! - `ask`: the console of a node that runs elsewhere
-//! - `commands`: what is written on one node is read on the others
-//! - `joining`: seeds, dead or alive, and who is refused
-//! - `faults`: crashes, stops, returns, goodbyes
-//! - `fleet`: nodes that wait for each other
-//! - `demo`: the other task of the program
-//! - `emit`: a packet to sockets
-//! - `keys`: clusters that take only those who have a key
-//! - `log`: what is said of dead nodes
-//! - `restarts`: a fleet is restarted in turn under load
-//! - `switched_off`: all nodes end at once, and start from their files
+//! - `process`: the harness for one `headcount node` process
+//! - `actors`: actor failover when hosts are killed or paused
+//! - `ask`: the remote console
+//! - `commands`: replication of console commands
+//! - `joining`: live and dead seeds, and refusals
+//! - `faults`: crashes, pauses, restarts and graceful leaves
+//! - `fleet`: nodes that wait for the expected cluster size
+//! - `demo`: `headcount demo`
+//! - `emit`: `headcount emit`
+//! - `keys`: cluster keys
+//! - `log`: logging of dead nodes
+//! - `restarts`: rolling restarts under load
+//! - `switched_off`: full cluster shutdown and recovery from disk
 //! - `http`: probes and metrics
-//! - `deploy`: the files for systemd and Kubernetes
+//! - `deploy`: the files for systemd, Compose and Kubernetes
 //! - `import`: copying a Redis into a cluster
-//! - `ranges`: processes with the same settings on one machine
-//! - `redis`: the same program over a Redis (`server`)
-//! - `redis_port`: what a node logs about its Redis clients, and its certificate
-//! - `upgrade`: together with the released program
-//! - `usage`: mistakes of the one who starts it, and the streams of the process
+//! - `ranges`: port ranges, for processes with identical settings on one machine
+//! - `redis`: the CLI with the Redis backend (`server`)
+//! - `redis_port`: the Redis port's log lines and TLS certificate
+//! - `upgrade`: mixed clusters with a released version
+//! - `usage`: invalid settings and arguments, and the standard streams
 
 #![allow(clippy::disallowed_methods)] // it waits for real processes, in real time
 #![cfg(unix)]
-// All of this is test code, its helpers too.
+// The helpers are test code too.
 #![allow(clippy::unwrap_used)]
 
 mod actors;
@@ -56,10 +55,9 @@ mod ranges;
 mod redis;
 #[cfg(feature = "resp")]
 mod redis_port;
-// Of what the other tests need of a Redis, these use a part.
 mod restarts;
 #[cfg(feature = "redis")]
-#[allow(dead_code)]
+#[allow(dead_code)] // the Redis backend's tests use more of it
 #[path = "../redis/server.rs"]
 mod server;
 mod switched_off;

@@ -1,7 +1,9 @@
-//! One `headcount node` as a process: started with flags, asked on standard input, killed when it is dropped.
+//! The harness for one `headcount node` process: started with flags, driven through standard input, killed on drop.
 //!
-//! A command is followed by a `PING` with a mark of its own, whose answer ends the command's: replies have no length,
-//! and messages may come between them. A failed test shows the log of each of its processes.
+//! Replies have no length prefix and pub/sub messages may be interleaved, so each command is followed by a `PING` with
+//! a unique marker, whose echo ends the reply. A failing test prints the log of each of its processes.
+//!
+//! The frozen tests in `released/` include this file, so the names that they use cannot change.
 
 use std::collections::VecDeque;
 use std::io::{BufRead as _, BufReader, Read, Write as _};
@@ -16,8 +18,7 @@ use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 
 use crate::ports::free_port;
 
-/// How long anything may take. It is long because machines that run tests are slow at times, and costs nothing when
-/// they are not.
+/// The timeout of every wait. It is generous because test machines are sometimes slow.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(40);
 
 /// How a process is started.
@@ -29,7 +30,7 @@ pub(crate) struct Plan {
     seeds: Vec<String>,
     redis: Option<String>,
     flags: Vec<String>,
-    /// Another build of it.
+    /// The path of a different `headcount` binary.
     program: Option<PathBuf>,
 }
 
@@ -41,37 +42,37 @@ impl Plan {
         Self { name: name.to_owned(), address, cluster, seeds, redis: None, flags: Vec::new(), program: None }
     }
 
-    /// A node over a Redis.
+    /// A node with the Redis backend.
     #[cfg(feature = "redis")]
     pub(crate) fn over(name: &str, url: &str) -> Self {
         Self { redis: Some(url.to_owned()), ..Self::new(name) }
     }
 
-    /// The same with the addresses of other plans as seeds.
+    /// Adds the addresses of other plans as seeds.
     pub(crate) fn seeds<'a>(mut self, others: impl IntoIterator<Item = &'a Plan>) -> Self {
         self.seeds.extend(others.into_iter().map(|plan| plan.address.clone()));
         self
     }
 
-    /// The same, found only by others.
+    /// Removes all seeds.
     #[cfg(feature = "http")]
     pub(crate) fn without_seeds(self) -> Self {
         Self { seeds: Vec::new(), ..self }
     }
 
-    /// The same in another cluster.
+    /// Sets the cluster name.
     pub(crate) fn cluster(mut self, cluster: &str) -> Self {
         cluster.clone_into(&mut self.cluster);
         self
     }
 
-    /// The same with more flags.
+    /// Appends flags.
     pub(crate) fn flags(mut self, flags: &[&str]) -> Self {
         self.flags.extend(flags.iter().map(|flag| (*flag).to_owned()));
         self
     }
 
-    /// The same with another build of the program.
+    /// Uses a different `headcount` binary.
     pub(crate) fn program(mut self, program: PathBuf) -> Self {
         self.program = Some(program);
         self
@@ -100,7 +101,7 @@ impl Plan {
     }
 }
 
-/// Plans of nodes that all have all others as seeds.
+/// Plans in which every node has all the others as seeds.
 pub(crate) fn plans<const N: usize>(names: [&str; N]) -> [Plan; N] {
     let bare = names.map(Plan::new);
     bare.clone().map(|plan| {
@@ -109,7 +110,7 @@ pub(crate) fn plans<const N: usize>(names: [&str; N]) -> [Plan; N] {
     })
 }
 
-/// Nodes that are ready and see each other.
+/// Starts nodes and waits until all are ready and see each other as Up.
 pub(crate) fn cluster<const N: usize>(names: [&str; N]) -> [Node; N] {
     let mut nodes = plans(names).map(|plan| plan.spawn());
     for node in &mut nodes {
@@ -123,7 +124,7 @@ pub(crate) fn cluster<const N: usize>(names: [&str; N]) -> [Node; N] {
     nodes
 }
 
-/// The program with an environment that has no settings.
+/// A command for the `headcount` binary, with all `HEADCOUNT_*` variables removed.
 pub(crate) fn program() -> Command {
     without_settings(Command::new(env!("CARGO_BIN_EXE_headcount")))
 }
@@ -137,7 +138,7 @@ fn without_settings(mut command: Command) -> Command {
     command
 }
 
-/// The state that `MEMBERS` shows of a node; of two incarnations that of the later.
+/// A node's state in the output of `MEMBERS`. Of two incarnations, the later one counts.
 pub(crate) fn state_of<'a>(lines: &'a [String], name: &str) -> Option<&'a str> {
     let line = lines.iter().rfind(|line| line.split_whitespace().next() == Some(name))?;
     line.split_whitespace().nth(2)
@@ -152,7 +153,7 @@ pub(crate) struct Node {
     stdout: Receiver<String>,
     log: Arc<Mutex<String>>,
     log_reader: Option<JoinHandle<()>>,
-    /// Lines of messages that came between replies.
+    /// Pub/sub messages that arrived between replies.
     messages: VecDeque<String>,
     asked: u64,
 }
@@ -177,14 +178,14 @@ impl Node {
         Self { plan, child, stdin, stdout, log, log_reader: Some(log_reader), messages: VecDeque::new(), asked: 0 }
     }
 
-    /// Waits for the line that says that the node is ready.
+    /// Waits for the `ready` line and returns it.
     pub(crate) fn ready(&mut self) -> String {
         let line = self.line();
         assert!(line.starts_with("ready "), "{line:?} is not a ready line\n{}", self.story());
         line
     }
 
-    /// The lines that answer a command.
+    /// Sends a command and returns the lines of its reply.
     pub(crate) fn ask(&mut self, command: &str) -> Vec<String> {
         self.asked += 1;
         let end = format!("end-{}", self.asked);
@@ -204,7 +205,7 @@ impl Node {
         }
     }
 
-    /// Asks until the answer is good.
+    /// Repeats a command until its reply satisfies the predicate.
     pub(crate) fn eventually(&mut self, command: &str, what: &str, good: impl Fn(&[String]) -> bool) -> Vec<String> {
         let begun = Instant::now();
         loop {
@@ -214,7 +215,7 @@ impl Node {
             }
             assert!(
                 begun.elapsed() < PATIENCE,
-                "{}: still not: {what}; {command} says {answer:#?}\n{}",
+                "{}: timed out waiting for: {what}; {command} returned {answer:#?}\n{}",
                 self.plan.name,
                 self.story()
             );
@@ -222,14 +223,14 @@ impl Node {
         }
     }
 
-    /// Asks until the answer is these values, in any order.
+    /// Repeats a command until its reply consists of these values, in any order.
     pub(crate) fn eventually_shows(&mut self, command: &str, expected: &[&str]) {
         let mut sorted: Vec<&str> = expected.to_vec();
         sorted.sort_unstable();
         self.eventually(command, &format!("shows {sorted:?}"), |lines| values(lines) == sorted);
     }
 
-    /// The next line that is a message.
+    /// Returns the next pub/sub message, or else the next line of output.
     pub(crate) fn message(&mut self) -> String {
         match self.messages.pop_front() {
             Some(message) => message,
@@ -241,11 +242,11 @@ impl Node {
     pub(crate) fn send(&mut self, text: &str) {
         let stdin = self.stdin.as_mut().expect("standard input was not closed by the test");
         if let Err(reason) = stdin.write_all(text.as_bytes()).and_then(|()| stdin.flush()) {
-            panic!("{} takes no commands: {reason}\n{}", self.plan.name, self.story());
+            panic!("cannot write to {}: {reason}\n{}", self.plan.name, self.story());
         }
     }
 
-    /// Ends standard input.
+    /// Closes standard input.
     pub(crate) fn close_stdin(&mut self) {
         self.stdin = None;
     }
@@ -255,14 +256,14 @@ impl Node {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
     }
 
-    /// Stops the process as Ctrl-Z would; returns when none of its threads runs any more.
+    /// Pauses the process with SIGSTOP, and returns once all its threads have stopped.
     pub(crate) fn stop(&self) {
         self.signal(Signal::STOP);
         let stopped = waitpid(Some(Pid::from_child(&self.child)), WaitOptions::UNTRACED).unwrap();
-        assert!(stopped.is_some_and(|(_, status)| status.stopped()), "{} has ended\n{}", self.plan.name, self.story());
+        assert!(stopped.is_some_and(|(_, status)| status.stopped()), "{} has exited\n{}", self.plan.name, self.story());
     }
 
-    /// Dies as by `kill -9`; the plan to start it again.
+    /// Kills the process with SIGKILL, and returns the plan for restarting it.
     pub(crate) fn kill(mut self) -> Plan {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
@@ -274,7 +275,7 @@ impl Node {
         self.child.try_wait().unwrap().is_none()
     }
 
-    /// Waits until the process ends by itself and its log is complete.
+    /// Waits until the process exits and its log is complete.
     pub(crate) fn exit(&mut self) -> ExitStatus {
         let begun = Instant::now();
         loop {
@@ -282,47 +283,47 @@ impl Node {
                 self.log_reader.take().map(JoinHandle::join);
                 return status;
             }
-            assert!(begun.elapsed() < PATIENCE, "{} does not end\n{}", self.plan.name, self.story());
+            assert!(begun.elapsed() < PATIENCE, "{} did not exit\n{}", self.plan.name, self.story());
             thread::sleep(Duration::from_millis(5));
         }
     }
 
-    /// Waits until the log has a text.
+    /// Waits until the log contains `text`.
     pub(crate) fn logs(&self, text: &str) {
         let begun = Instant::now();
         while !self.log.lock().unwrap().contains(text) {
-            assert!(begun.elapsed() < PATIENCE, "{} never said {text:?}\n{}", self.plan.name, self.story());
+            assert!(begun.elapsed() < PATIENCE, "{} never logged {text:?}\n{}", self.plan.name, self.story());
             thread::sleep(Duration::from_millis(5));
         }
     }
 
-    /// Where it listens.
+    /// The listen address.
     pub(crate) fn address(&self) -> &str {
         &self.plan.address
     }
 
-    /// What the process has said on stderr.
+    /// The standard error output so far.
     pub(crate) fn log(&self) -> String {
         self.log.lock().unwrap().clone()
     }
 
-    /// The lines of the log that have a text.
+    /// The log lines that contain `text`.
     pub(crate) fn log_lines(&self, text: &str) -> Vec<String> {
         self.log().lines().filter(|line| line.contains(text)).map(str::to_owned).collect()
     }
 
-    /// What an ended process said of why it failed: the end of its log from `error:` on.
+    /// The error message of an exited process: its log from `error:` onwards.
     pub(crate) fn error(&self) -> String {
         let log = self.log();
-        let at = log.find("error: ").unwrap_or_else(|| panic!("no error was told\n{}", self.story()));
+        let at = log.find("error: ").unwrap_or_else(|| panic!("no error was logged\n{}", self.story()));
         log[at..].to_owned()
     }
 
     fn line(&mut self) -> String {
         match self.stdout.recv_timeout(PATIENCE) {
             Ok(line) => line,
-            Err(RecvTimeoutError::Timeout) => panic!("{} says nothing\n{}", self.plan.name, self.story()),
-            Err(RecvTimeoutError::Disconnected) => panic!("{} has ended\n{}", self.plan.name, self.story()),
+            Err(RecvTimeoutError::Timeout) => panic!("{} printed nothing\n{}", self.plan.name, self.story()),
+            Err(RecvTimeoutError::Disconnected) => panic!("{} has exited\n{}", self.plan.name, self.story()),
         }
     }
 
@@ -341,7 +342,7 @@ impl Drop for Node {
     }
 }
 
-/// The values of an answer without their indices, sorted, because sets and hashes have no order.
+/// The values of a reply without their indices, sorted because sets and hashes are unordered.
 pub(crate) fn values(lines: &[String]) -> Vec<&str> {
     let value = |line: &'_ str| -> Option<usize> {
         let (index, _) = line.split_once(") ")?;

@@ -1,5 +1,4 @@
-//! Processes that have the same settings and run beside each other on one machine, each at the first port of a range
-//! that is free.
+//! Port ranges: processes with identical settings on one machine, each on the first free port of the range.
 
 use std::net::{TcpListener, UdpSocket};
 
@@ -8,7 +7,7 @@ use rustix::process::Signal;
 use crate::ports::free_ports;
 use crate::process::{Node, Plan, state_of};
 
-/// The same settings for every process, and the first port.
+/// A plan that all processes share, and the first port of its range.
 fn same(host: &str, count: u16) -> (Plan, u16) {
     let first = free_ports(count);
     let [mut plan, mut seed] = [Plan::new("game"), Plan::new("seed")];
@@ -27,7 +26,7 @@ fn is_quiet(node: &Node) {
 }
 
 #[test]
-fn processes_that_start_at_the_same_moment_take_a_port_each_and_find_each_other() {
+fn simultaneous_processes_take_one_port_each_and_find_each_other() {
     for host in ["127.0.0.1", "[::1]"] {
         let (plan, first) = same(host, 6);
         let mut nodes = [plan.spawn(), plan.spawn(), plan.spawn(), plan.spawn()];
@@ -44,7 +43,7 @@ fn processes_that_start_at_the_same_moment_take_a_port_each_and_find_each_other(
 }
 
 #[test]
-fn a_successor_starts_while_its_predecessor_runs_and_the_next_one_takes_the_free_port() {
+fn a_replacement_starts_beside_its_predecessor_and_freed_ports_are_reused() {
     let (plan, first) = same("127.0.0.1", 2);
     let mut old = plan.start();
     old.logs("this node is the first");
@@ -63,7 +62,7 @@ fn a_successor_starts_while_its_predecessor_runs_and_the_next_one_takes_the_free
 }
 
 #[test]
-fn a_port_of_something_else_is_left_out_also_when_it_has_only_one_protocol() {
+fn a_port_in_use_for_only_tcp_or_only_udp_is_skipped() {
     let (plan, first) = same("127.0.0.1", 3);
     let _tcp = TcpListener::bind(("127.0.0.1", first)).unwrap();
     let udp = UdpSocket::bind(("127.0.0.1", first + 1)).unwrap();
@@ -92,7 +91,7 @@ fn clusters_share_a_range() {
 
 #[test]
 #[cfg(feature = "http")]
-fn each_answers_http_at_a_port_of_its_own() {
+fn each_process_serves_http_on_its_own_port() {
     let door = free_ports(2);
     let flag = format!("127.0.0.1:{door}-{}", door + 1);
     let plan = same("127.0.0.1", 3).0.flags(&["--http", &flag]);
@@ -105,9 +104,9 @@ fn each_answers_http_at_a_port_of_its_own() {
     assert!(late.error().contains(&format!("ports up to {}", door + 1)), "{}", late.error());
 }
 
-/// A client needs no more settings than a node.
+/// A client accepts the same port range as a node.
 #[test]
-fn a_client_finds_whichever_runs() {
+fn a_client_finds_any_running_node_in_the_range() {
     let (plan, _) = same("127.0.0.1", 3);
     let (first, _second) = (plan.start(), plan.start());
     first.kill();
@@ -117,7 +116,7 @@ fn a_client_finds_whichever_runs() {
 }
 
 #[test]
-fn a_lone_process_takes_the_port_of_the_latest_file() {
+fn a_single_process_takes_the_port_of_the_newest_data_file() {
     let (folder, (plan, first)) = (tempfile::tempdir().unwrap(), same("127.0.0.1", 2));
     let plan = plan.flags(&["--data-dir", folder.path().to_str().unwrap()]);
     for (mut node, score) in [(plan.start(), 1), (plan.start(), 2)] {

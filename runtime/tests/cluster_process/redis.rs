@@ -1,4 +1,4 @@
-//! The program over a Redis: the same console, members from the leases, and what happens when nodes or the Redis die.
+//! The CLI with the Redis backend: the console, lease-based membership, and failures of nodes or of Redis.
 
 use rustix::process::Signal;
 
@@ -6,10 +6,10 @@ use crate::ports::free_port;
 use crate::process::{Node, Plan, program, state_of, values};
 use crate::server::Server;
 
-/// Leases that end soon, so that a death is noticed soon.
+/// A short lease, so that a crash is detected quickly.
 const LEASE: (&str, &str) = ("HEADCOUNT_REDIS_LEASE", "900ms");
 
-/// A node over a Redis, with a short lease.
+/// Spawns a node with the Redis backend and a short lease.
 fn spawn(name: &str, server: &Server) -> Node {
     let plan = Plan::over(name, &url(server));
     let mut command = program();
@@ -28,7 +28,7 @@ fn url(server: &Server) -> String {
 }
 
 #[tokio::test]
-async fn a_node_killed_with_kill_9_loses_what_it_owned_and_a_live_one_keeps_all_of_it() {
+async fn sigkill_removes_only_the_killed_nodes_ephemeral_entries() {
     let server = Server::start().await;
     let (mut a, mut b) = (start("a", &server), start("b", &server));
     for (node, player) in [(&mut a, "alice"), (&mut b, "bob")] {
@@ -40,7 +40,7 @@ async fn a_node_killed_with_kill_9_loses_what_it_owned_and_a_live_one_keeps_all_
     b.ask("SADD lobby shared");
     a.eventually_shows("SMEMBERS lobby", &["\"alice\"", "\"bob\"", "\"both\"", "\"shared\""]);
     b.kill();
-    // Nothing of a's may be missing on the way, and nothing that nobody owned.
+    // The entries of `a` and the shared entries must be present in every intermediate reply.
     a.eventually("SMEMBERS lobby", "bob is gone", |lines| {
         let lobby = values(lines);
         assert!(["\"alice\"", "\"both\"", "\"shared\""].iter().all(|player| lobby.contains(player)), "{lobby:?}");
@@ -56,7 +56,7 @@ async fn a_node_killed_with_kill_9_loses_what_it_owned_and_a_live_one_keeps_all_
 }
 
 #[tokio::test]
-async fn the_console_is_the_same_and_says_what_there_is_not_over_a_redis() {
+async fn the_console_works_over_redis_and_reports_unsupported_commands() {
     let server = Server::start().await;
     let mut a = spawn("a", &server);
     assert_eq!(a.ready(), format!("ready a 127.0.0.1:{} backend=redis members=1 by=lease", server.port));
@@ -83,12 +83,12 @@ async fn the_console_is_the_same_and_says_what_there_is_not_over_a_redis() {
     assert_eq!(members.iter().filter(|line| line.ends_with("(this node)")).count(), 1, "{members:?}");
     a.send("QUIT\n");
     assert!(a.exit().success());
-    assert_eq!(b.ask("EXISTS at"), ["(integer) 0"], "what a owned is gone when it has left");
+    assert_eq!(b.ask("EXISTS at"), ["(integer) 0"], "leaving removes ephemeral entries");
     b.eventually("MEMBERS", "a is gone", |lines| state_of(lines, "a").is_none());
 }
 
 #[tokio::test]
-async fn a_second_node_of_a_name_is_refused_and_the_first_goes_on() {
+async fn a_duplicate_node_name_is_refused_and_the_first_node_continues() {
     let server = Server::start().await;
     let mut first = start("a", &server);
     first.ask("OWNED SADD lobby alice");
@@ -101,7 +101,7 @@ async fn a_second_node_of_a_name_is_refused_and_the_first_goes_on() {
 }
 
 #[tokio::test]
-async fn without_a_redis_a_node_ends_with_words_or_waits_for_it_as_it_was_told() {
+async fn without_redis_a_node_exits_with_an_error_or_waits_as_configured() {
     let port = free_port();
     let nowhere = format!("redis://:hidden@127.0.0.1:{port}/0");
     let mut hasty = Plan::over("a", &nowhere).spawn();
@@ -123,7 +123,7 @@ async fn without_a_redis_a_node_ends_with_words_or_waits_for_it_as_it_was_told()
 }
 
 #[tokio::test]
-async fn a_wrong_password_and_an_address_that_is_none_end_a_node_with_words() {
+async fn a_wrong_password_or_invalid_url_is_a_fatal_error() {
     let server = Server::start_with(&["--requirepass", "secret"]).await;
     let table = [
         (format!("redis://:wrong@127.0.0.1:{}/0", server.port), "refuses user or password"),
@@ -145,7 +145,7 @@ async fn a_wrong_password_and_an_address_that_is_none_end_a_node_with_words() {
 }
 
 #[tokio::test]
-async fn a_redis_that_dies_and_comes_back_empty_gets_what_nodes_own_and_their_subscriptions() {
+async fn ephemeral_entries_and_subscriptions_are_restored_after_redis_restarts() {
     let mut server = Server::start().await;
     let (mut a, mut b) = (start("a", &server), start("b", &server));
     a.ask("OWNED SADD lobby alice");
@@ -155,7 +155,7 @@ async fn a_redis_that_dies_and_comes_back_empty_gets_what_nodes_own_and_their_su
     let answer = a.ask("SADD lobby nobody").concat();
     assert!(answer.starts_with("(error) ERR redis: "), "{answer}");
     let members = a.ask("MEMBERS").concat();
-    assert!(members.starts_with("(error) ERR redis: "), "who is there is not known: {members}");
+    assert!(members.starts_with("(error) ERR redis: "), "membership is unknown: {members}");
     server.start_again().await;
     a.eventually_shows("SMEMBERS lobby", &["\"alice\"", "\"bob\""]);
     assert_eq!(b.message(), "gap chat unknown");
@@ -167,7 +167,7 @@ async fn a_redis_that_dies_and_comes_back_empty_gets_what_nodes_own_and_their_su
 }
 
 #[tokio::test]
-async fn settings_that_mean_nothing_over_a_redis_are_named() {
+async fn settings_without_effect_over_redis_are_logged() {
     let server = Server::start().await;
     let mut node = Plan::over("a", &url(&server)).flags(&["--seeds", "127.0.0.1:1", "--require-join"]).start();
     node.logs("these settings have no effect: seeds, require_join");
@@ -175,7 +175,7 @@ async fn settings_that_mean_nothing_over_a_redis_are_named() {
 }
 
 #[tokio::test]
-async fn a_redis_that_may_evict_leases_is_told_of_at_the_start_and_one_that_may_not_or_does_not_say_is_not() {
+async fn only_a_policy_known_to_evict_leases_causes_a_startup_warning() {
     const WARNED: &str = "maxmemory-policy noeviction";
     let server = Server::start_with(&["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"]).await;
     let node = start("a", &server);
@@ -194,7 +194,7 @@ async fn a_redis_that_may_evict_leases_is_told_of_at_the_start_and_one_that_may_
 }
 
 #[tokio::test]
-async fn a_lease_that_cannot_be_renewed_is_told_of_once_with_the_reason() {
+async fn a_failing_lease_renewal_is_logged_once_with_the_reason() {
     let server = Server::start().await;
     let mut node = start("a", &server);
     node.ask("OWNED SADD lobby alice");
@@ -213,7 +213,7 @@ async fn a_lease_that_cannot_be_renewed_is_told_of_once_with_the_reason() {
 }
 
 #[tokio::test]
-async fn a_node_whose_name_was_taken_while_it_was_gone_says_so_once_and_serves_on_without_owning() {
+async fn a_node_whose_name_was_taken_logs_once_and_refuses_only_owned_writes() {
     let server = Server::start().await;
     let mut node = start("a", &server);
     let take = "redis.call('FLUSHALL') redis.call('HSET', 'headcount:names', 'a', 'another')
@@ -227,11 +227,11 @@ async fn a_node_whose_name_was_taken_while_it_was_gone_says_so_once_and_serves_o
     assert!(refused.contains("nothing was written") && refused.contains("has the name a"), "{refused}");
     assert_eq!(node.ask("SADD lobby shared"), ["(integer) 1"]);
     server.other(&["DEL", "headcount:names", "headcount:leases"]).await;
-    node.eventually("OWNED SADD lobby alice", "it owns again", |lines| lines.concat().starts_with("(integer)"));
+    node.eventually("OWNED SADD lobby alice", "owned writes succeed", |lines| lines.concat().starts_with("(integer)"));
 }
 
 #[tokio::test]
-async fn a_database_that_looks_as_if_it_had_topics_of_its_own_is_warned_of() {
+async fn a_nonzero_database_without_a_key_prefix_warns_that_topics_are_shared() {
     let server = Server::start().await;
     let log = |prefix: &str| {
         let mut command = program();

@@ -50,7 +50,7 @@ fn each_kind_of_refusal_is_logged_once_with_the_clients_name_and_all_are_counted
 }
 
 #[test]
-fn a_password_for_another_redis_is_pointed_to_the_setting_of_the_port() {
+fn setting_the_backend_password_logs_a_hint_about_resp_password() {
     let (node, _) = spawn(&[("HEADCOUNT_REDIS_PASSWORD", "secret")]);
     node.logs("`resp.password`");
     assert_eq!(node.log_lines("redis.password"), node.log_lines("`resp.password`"));

@@ -1,4 +1,4 @@
-//! A fleet of five processes is restarted in turn, while consoles, an emitter and an embedded node use it.
+//! Rolling restarts of a five-node cluster while remote consoles, an emitter and an embedded node use it.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use rustix::process::Signal;
 
 use crate::process::{Node, plans};
 
-/// Between two calls of one player.
+/// The delay between two calls of one client.
 const PAUSE: Duration = Duration::from_millis(2);
 
 async fn restart_in_turn(requires: HomeRequires, restarts: usize) {
@@ -75,7 +75,7 @@ async fn no_call_fails_while_each_node_is_restarted() {
 
 #[tokio::test]
 #[ignore = "takes minutes; ./test --long runs it"]
-async fn no_call_fails_while_the_fleet_is_restarted_a_hundred_times() {
+async fn no_call_fails_during_a_hundred_rolling_restarts() {
     restart_in_turn(HomeRequires::Any, 250).await;
     restart_in_turn(HomeRequires::Majority, 250).await;
 }

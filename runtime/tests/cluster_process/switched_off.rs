@@ -1,7 +1,8 @@
-//! All nodes end at once while they write, and start again in any order.
+//! Full cluster shutdown: all nodes exit at once while writing, and restart in any order.
 //!
-//! Each node writes numbered steps. What is there afterwards must be all of its steps up to some number, each once, and
-//! at least those that were saved or, at a goodbye, acknowledged. The promised second is judged on a simulated clock.
+//! Each node writes numbered steps. After the restart, a prefix of its steps must be present, each exactly once. The
+//! prefix includes every step that was saved or, for a graceful leave, acknowledged. The one-second durability bound is
+//! tested separately, on a simulated clock.
 
 use std::ops::Range;
 
@@ -14,7 +15,7 @@ use crate::process::{Node, plans, values};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
-/// Steps of which the node has acknowledged all, and steps that follow until it ends.
+/// The number of steps that are acknowledged first, and the number that then race with the shutdown.
 const ACKNOWLEDGED: usize = 100;
 const RACING: usize = 200;
 
@@ -58,7 +59,7 @@ fn switch_off(times: usize) {
         for node in &mut nodes[ready_first..] {
             node.ready();
         }
-        // Then every node has what any file had.
+        // Afterwards every node has the contents of every data file.
         for node in &mut nodes {
             node.eventually_shows("SAVE 3", &["OK"]);
         }
@@ -88,12 +89,12 @@ fn switch_off(times: usize) {
 }
 
 #[test]
-fn a_fleet_that_is_killed_and_one_that_is_stopped_start_with_what_they_had() {
+fn a_cluster_recovers_its_data_after_sigkill_and_after_sigterm() {
     switch_off(2);
 }
 
 #[test]
 #[ignore = "takes minutes"]
-fn twenty_times_each() {
+fn a_cluster_recovers_from_twenty_shutdowns_of_each_kind() {
     switch_off(40);
 }

@@ -1,4 +1,4 @@
-//! A fleet of the released version, upgraded node by node while it is in use.
+//! Rolling upgrade from a released version while the cluster is in use.
 
 use std::path::PathBuf;
 
@@ -6,12 +6,12 @@ use rustix::process::Signal;
 
 use crate::process::{Node, Plan, state_of};
 
-/// The released program, which `./test --long` builds.
+/// The released binary, which `./test --long` builds.
 fn released() -> PathBuf {
-    std::env::var_os("HEADCOUNT_RELEASED").expect("HEADCOUNT_RELEASED names the released program").into()
+    std::env::var_os("HEADCOUNT_RELEASED").expect("HEADCOUNT_RELEASED is the released binary").into()
 }
 
-/// Everybody sees everybody, has all rows, and hears everybody.
+/// Asserts that every node sees all members, has all entries and receives every node's messages.
 fn assert_whole(nodes: &mut [Node], rows: &[String], ticket: &mut u64) {
     let names: Vec<String> = nodes.iter().map(|node| node.plan.name.clone()).collect();
     for node in &mut *nodes {
@@ -21,20 +21,20 @@ fn assert_whole(nodes: &mut [Node], rows: &[String], ticket: &mut u64) {
         let rows: Vec<&str> = rows.iter().map(String::as_str).collect();
         node.eventually_shows("SMEMBERS rows", &rows);
         *ticket += 1;
-        assert_eq!(node.ask("HOMED INCR ticket"), [format!("(integer) {ticket}")], "each sum is given once");
+        assert_eq!(node.ask("HOMED INCR ticket"), [format!("(integer) {ticket}")], "each result is unique");
     }
     for speaker in 0..nodes.len() {
         let said = format!("\"from-{speaker}\"");
         nodes[speaker].ask(&format!("PUBLISH chat {said}"));
         for node in &mut *nodes {
-            assert_eq!(node.message(), format!("message chat {said}"), "{} hears n{speaker}", node.plan.name);
+            assert_eq!(node.message(), format!("message chat {said}"), "{} receives from n{speaker}", node.plan.name);
         }
     }
 }
 
 #[test]
 #[ignore = "needs HEADCOUNT_RELEASED, the released program"]
-fn a_released_fleet_is_upgraded_node_by_node_and_loses_neither_rows_nor_messages() {
+fn a_rolling_upgrade_loses_no_entries_or_messages() {
     let bare = ["a", "b", "c"].map(Plan::new);
     let plans = bare.clone().map(|plan| plan.seeds(&bare));
     let mut nodes: Vec<Node> = plans.iter().map(|plan| plan.clone().program(released()).spawn()).collect();
@@ -53,7 +53,7 @@ fn a_released_fleet_is_upgraded_node_by_node_and_loses_neither_rows_nor_messages
         assert_whole(&mut nodes, &rows, &mut ticket);
         nodes[index].signal(Signal::TERM);
         assert!(nodes[index].exit().success());
-        // The first stays without a disk, so that all three kinds of node meet.
+        // The first node gets no `data_dir`, so that released, in-memory and persistent nodes all meet.
         let disk = ["--data-dir", directory.path().to_str().unwrap()];
         nodes[index] = plan.clone().flags(if index == 0 { &[] } else { &disk }).start();
         nodes[index].ask("SUBSCRIBE chat");
@@ -63,26 +63,26 @@ fn a_released_fleet_is_upgraded_node_by_node_and_loses_neither_rows_nor_messages
 
 #[test]
 #[ignore = "needs HEADCOUNT_RELEASED, the released program"]
-fn a_released_node_gets_rows_of_forgotten_origins_and_applies_their_fold() {
+fn a_released_node_gets_entries_of_forgotten_origins_and_applies_their_fold() {
     let directory = tempfile::tempdir().unwrap();
     let plan = Plan::new("new").flags(&["--data-dir", directory.path().to_str().unwrap()]);
     for _ in 0..3 {
         plan.start().ask("INCRBY total 10\nSAVE");
     }
     let mut new = plan.start();
-    new.eventually("STATS", "the dead are forgotten", |lines| lines.contains(&"origins:1".to_owned()));
+    new.eventually("STATS", "old origins are forgotten", |lines| lines.contains(&"origins:1".to_owned()));
     let mut old = Plan::new("old").seeds([&plan]).program(released()).start();
     assert_eq!(old.ask("GET total"), ["\"30\""]);
     new.ask("INCR total");
     old.eventually_shows("GET total", &["\"31\""]);
-    assert!(old.ask("STATS").contains(&"rows:3".to_owned()), "the sum, the step, and the keeper's name");
+    assert!(old.ask("STATS").contains(&"rows:3".to_owned()), "sum, increment and persistent node name");
     assert_eq!(old.ask("DIGEST"), new.ask("DIGEST"));
 }
 
 #[cfg(feature = "resp")]
 #[test]
 #[ignore = "needs HEADCOUNT_RELEASED, the released program"]
-fn redis_clients_work_beside_a_released_node_which_is_asked_only_what_it_knows() {
+fn redis_clients_work_beside_a_released_node_that_gets_only_known_commands() {
     let plan = Plan::new("old").program(released());
     let mut old = plan.start();
     let mut new = Plan::new("new").seeds([&plan]).flags(&["--resp-listen", "127.0.0.1:0"]).spawn();

@@ -1,7 +1,7 @@
-//! Mistakes of the one who starts the program, and the streams of the process.
+//! Invalid settings and arguments, and the standard streams.
 //!
-//! Settings that cannot work exit with 1 and one line that says where the mistake is, wrong usage exits with 2. Input
-//! that ends, output that nobody reads and garbage from the network end nothing.
+//! An invalid setting exits with 1 and one line that locates the mistake; invalid usage exits with 2. Closed input,
+//! unread output and garbage from the network do not stop a node.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
@@ -15,7 +15,7 @@ use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 
 use crate::process::{Node, PATIENCE, Plan, free_address, program};
 
-/// Runs the program to its end.
+/// Runs the CLI until it exits.
 fn run(args: &[&str], environment: &[(&str, &str)]) -> Output {
     let mut command = program();
     command.args(args).envs(environment.iter().copied()).stdin(Stdio::null()).output().unwrap()
@@ -26,7 +26,7 @@ fn stderr(output: &Output) -> String {
 }
 
 #[test]
-fn a_bad_setting_is_told_at_its_source_and_the_exit_code_is_1() {
+fn an_invalid_setting_is_reported_with_its_source_and_exits_with_1() {
     type Variable = (&'static str, &'static str);
     let table: [(&[&str], &[Variable], &str); 5] = [
         (
@@ -65,7 +65,7 @@ fn a_bad_setting_is_told_at_its_source_and_the_exit_code_is_1() {
 }
 
 #[test]
-fn a_bad_key_in_a_file_is_told_with_file_line_and_the_nearest_key() {
+fn an_unknown_key_is_reported_with_file_line_and_a_suggestion() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("node.toml");
     std::fs::write(&file, "name = \"a\"\n\nrequire-join = true\n").unwrap();
@@ -84,7 +84,7 @@ fn wrong_usage_exits_with_2() {
 }
 
 #[test]
-fn flags_are_above_the_environment_and_that_above_the_file() {
+fn flags_override_the_environment_which_overrides_the_file() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("node.toml");
     std::fs::write(&file, "name = \"file\"\ncluster = \"file\"\nlisten = \"127.0.0.1:0\"\n").unwrap();
@@ -98,7 +98,7 @@ fn flags_are_above_the_environment_and_that_above_the_file() {
 }
 
 #[test]
-fn without_a_name_a_node_is_called_by_its_host_and_port() {
+fn the_default_node_name_is_host_and_port() {
     let address = free_address();
     let port = address.rsplit(':').next().unwrap().to_owned();
     let mut command = program();
@@ -110,7 +110,7 @@ fn without_a_name_a_node_is_called_by_its_host_and_port() {
 }
 
 #[test]
-fn the_end_of_standard_input_closes_the_console_and_the_node_runs_on() {
+fn closing_standard_input_ends_the_console_but_not_the_node() {
     let a = Plan::new("a");
     let mut first = a.start();
     let mut second = Plan::new("b").seeds([&a]).start();

@@ -1,4 +1,4 @@
-//! What the suite has to know of a backend.
+//! The interface between the suite and a backend.
 
 use headcount::{Limits, Presence};
 
@@ -8,25 +8,25 @@ use crate::differs::Differs;
 pub(crate) trait Backend: Sized + Send + Sync + 'static {
     type Presence: Presence;
 
-    /// The head of its column in the manual.
+    /// Its column heading in the manual.
     #[cfg(feature = "redis")]
     const NAME: &'static str;
     const DIFFERS: Differs;
 
-    /// Starts its nodes; they have met and are ready.
+    /// Starts the nodes and waits until they are connected and ready.
     async fn start(limits: Limits) -> Self;
 
-    /// A handle for each node that lives. What is written through it is on all nodes when the call returns.
+    /// A handle for each live node. A write through it is on all nodes when the call returns.
     fn nodes(&self) -> Vec<Self::Presence>;
 
-    /// A handle for each node, whose writes wait for nobody.
+    /// A handle for each node, whose writes do not wait for replication.
     fn hasty(&self) -> Vec<Self::Presence> {
         self.nodes()
     }
 
-    /// Lets the last node leave in an orderly way. Returns a handle to it.
+    /// Makes the last node leave gracefully. Returns a handle to it.
     async fn leave(&mut self) -> Self::Presence;
 
-    /// Lets the last node die.
+    /// Crashes the last node.
     async fn crash(&mut self);
 }

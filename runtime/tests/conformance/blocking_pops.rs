@@ -9,17 +9,17 @@ use crate::differs::Waits;
 use crate::stage::{DEADLINE, Stage, until};
 
 cases![
-    the_first_key_that_has_an_element_gives_it,
-    a_wait_that_is_over_answers_nothing,
-    who_waits_gets_what_is_pushed_later,
-    of_those_who_wait_each_gets_one,
-    a_wait_that_is_given_up_takes_nothing,
+    the_first_non_empty_key_is_popped,
+    a_pop_that_times_out_returns_none,
+    a_blocked_pop_receives_a_later_push,
+    each_blocked_pop_receives_one_element,
+    a_cancelled_pop_consumes_nothing,
 ];
 
-/// So that a wait in vain is a short one.
+/// The timeout for pops that are expected to time out.
 const SHORT: Duration = Duration::from_millis(30);
 
-async fn the_first_key_that_has_an_element_gives_it<B: Backend>() {
+async fn the_first_non_empty_key_is_popped<B: Backend>() {
     let stage = Stage::<B>::start().await;
     stage.any().rpush("second", ["a", "b", "c"]).await.unwrap();
     stage.any().rpush(b"\xff\0", [&b""[..], b"\0"]).await.unwrap();
@@ -32,16 +32,16 @@ async fn the_first_key_that_has_an_element_gives_it<B: Backend>() {
     stage.everywhere("the lists are gone", async |node| node.exists([&b"second"[..], b"\xff\0"]).await == Ok(0)).await;
 }
 
-async fn a_wait_that_is_over_answers_nothing<B: Backend>() {
+async fn a_pop_that_times_out_returns_none<B: Backend>() {
     let stage = Stage::<B>::start().await;
     assert_eq!(stage.any().brpop(["x", "y"], SHORT).await, Ok(None));
     assert_eq!(
         stage.any().blpop("x", Duration::from_nanos(1)).await,
         Ok(None),
-        "less than a clock can tell is not for ever"
+        "a tiny timeout must not be rounded down to no timeout"
     );
     stage.any().rpush("x", "later").await.unwrap();
-    assert_eq!(stage.any().llen("x").await, Ok(1), "nobody waits any more");
+    assert_eq!(stage.any().llen("x").await, Ok(1), "no pop is still blocked");
     assert_eq!(
         stage.any().blpop(Vec::<String>::new(), SHORT).await,
         Err(Error::WrongArity { command: "blpop".into() })
@@ -56,12 +56,12 @@ async fn a_wait_that_is_over_answers_nothing<B: Backend>() {
     assert_eq!(stage.any().brpop(["string", "x"], DEADLINE).await, Err(wrong));
 }
 
-async fn who_waits_gets_what_is_pushed_later<B: Backend>() {
+async fn a_blocked_pop_receives_a_later_push<B: Backend>() {
     let stage = Stage::<B>::start().await;
     for (round, timeout) in [Duration::ZERO, DEADLINE].into_iter().enumerate() {
         let waiting = [stage.any(), stage.any()]
             .map(|presence| tokio::spawn(async move { presence.brpop(["first", "second"], timeout).await }));
-        // Whether they wait already or come to it later: both get one.
+        // Each gets one element, whether it blocks before or after the push.
         stage.any().lpush("second", "a").await.unwrap();
         stage.any().rpush("first", "b").await.unwrap();
         let mut got = Vec::new();
@@ -73,7 +73,7 @@ async fn who_waits_gets_what_is_pushed_later<B: Backend>() {
     }
 }
 
-async fn of_those_who_wait_each_gets_one<B: Backend>() {
+async fn each_blocked_pop_receives_one_element<B: Backend>() {
     let stage = Stage::<B>::start().await;
     let waiting: Vec<_> = (0..8)
         .map(|_| {
@@ -95,7 +95,7 @@ async fn of_those_who_wait_each_gets_one<B: Backend>() {
     stage.everywhere("none is left", async |node| node.exists("jobs").await == Ok(0)).await;
 }
 
-async fn a_wait_that_is_given_up_takes_nothing<B: Backend>() {
+async fn a_cancelled_pop_consumes_nothing<B: Backend>() {
     let stage = Stage::<B>::start().await;
     for round in 0..5 {
         let given_up = tokio::time::timeout(Duration::from_millis(5), stage.any().blpop("jobs", Duration::ZERO)).await;
@@ -107,7 +107,7 @@ async fn a_wait_that_is_given_up_takes_nothing<B: Backend>() {
     let empty = async || stage.any().llen("jobs").await == Ok(0);
     match B::DIFFERS.waits {
         Waits::InPlace | Waits::OnConnections => assert!(empty().await),
-        // A blocked pop does not wait until all nodes have heard of it.
+        // A blocking pop returns before it has been replicated to all nodes.
         Waits::AtHomes => until("the list is empty", empty).await,
     }
 }

@@ -22,7 +22,7 @@ async fn start(name: &str, limits: &Limits, seeds: &[Node]) -> Node {
     config.gossip_interval = Duration::from_millis(50);
     config.detection_time = Duration::from_secs(5);
     config.limits = limits.clone();
-    // A machine that is busy with other tests is no reason to go on without somebody.
+    // Long timeouts, so that an overloaded test machine does not make a node skip a peer.
     (config.limits.subscribe_wait, config.limits.home_wait) = (DEADLINE, DEADLINE);
     let node = Node::builder(name).config(config).start().await.expect("a node starts");
     node.ready().await.expect("it is ready");
@@ -59,7 +59,7 @@ impl Backend for Cluster {
     }
 
     fn nodes(&self) -> Vec<ClusterPresence> {
-        // By number: a node that is thought to be Down has to have it too.
+        // An explicit count, so that the write also waits for a node that is considered Down.
         let others = Ack::Peers(self.0.len() - 1);
         self.0.iter().map(|node| node.presence().acknowledged(others, DEADLINE)).collect()
     }

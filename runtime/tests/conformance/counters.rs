@@ -1,4 +1,4 @@
-//! `incr`, `decr`, `incrby`, `hincrby`, `hincrbyex`, and counting through `homed()`.
+//! `incr`, `decr`, `incrby`, `hincrby`, `hincrbyex`, and atomic increments.
 
 use std::collections::BTreeSet;
 
@@ -9,15 +9,15 @@ use crate::differs::{Counts, Homed};
 use crate::stage::{Stage, some};
 
 cases![
-    counting_answers_the_sum,
-    a_field_is_counted_as_a_key_is,
-    what_is_no_integer_is_not_counted,
-    a_sum_that_does_not_fit_is_refused_and_changes_nothing,
-    all_that_is_counted_at_once_counts,
-    counting_through_homed_gives_no_number_twice,
+    an_increment_returns_the_new_value,
+    hash_fields_are_incremented_like_keys,
+    a_non_integer_cannot_be_incremented,
+    an_overflow_is_refused_and_changes_nothing,
+    no_concurrent_increment_is_lost,
+    atomic_increments_return_unique_values,
 ];
 
-async fn counting_answers_the_sum<B: Backend>() {
+async fn an_increment_returns_the_new_value<B: Backend>() {
     let stage = Stage::<B>::start().await;
     assert_eq!(stage.any().incr("n").await, Ok(1));
     assert_eq!(stage.any().incrby("n", 41).await, Ok(42));
@@ -26,7 +26,7 @@ async fn counting_answers_the_sum<B: Backend>() {
     assert_eq!(stage.any().incrby("n", 0).await, Ok(-59));
     assert_eq!(stage.any().get("n").await, Ok(some("-59")));
     assert_eq!(stage.any().incrby("zero", 0).await, Ok(0));
-    assert_eq!(stage.any().get("zero").await, Ok(some("0")), "it is there now");
+    assert_eq!(stage.any().get("zero").await, Ok(some("0")), "the key now exists");
     stage.any().set("text", "-7").await.unwrap();
     assert_eq!(stage.any().decr("text").await, Ok(-8));
     stage.any().del("n").await.unwrap();
@@ -35,7 +35,7 @@ async fn counting_answers_the_sum<B: Backend>() {
     assert_eq!(stage.any().incr("n").await, Ok(6));
 }
 
-async fn a_field_is_counted_as_a_key_is<B: Backend>() {
+async fn hash_fields_are_incremented_like_keys<B: Backend>() {
     let stage = Stage::<B>::start().await;
     assert_eq!(stage.any().hincrby("h", "f", 3).await, Ok(3));
     assert_eq!(stage.any().hincrby("h", "f", -5).await, Ok(-2));
@@ -47,10 +47,10 @@ async fn a_field_is_counted_as_a_key_is<B: Backend>() {
     assert_eq!(stage.any().hincrby("h", b"\xff\0", 1).await, Ok(1));
     assert_eq!(stage.any().hlen("h").await, Ok(4));
     assert_eq!(stage.any().hdel("h", "f").await, Ok(1));
-    assert_eq!(stage.any().hincrby("h", "f", 1).await, Ok(1), "it counts anew");
+    assert_eq!(stage.any().hincrby("h", "f", 1).await, Ok(1), "it restarts from zero");
 }
 
-async fn what_is_no_integer_is_not_counted<B: Backend>() {
+async fn a_non_integer_cannot_be_incremented<B: Backend>() {
     let stage = Stage::<B>::start().await;
     for text in ["", " 1", "1 ", "+1", "01", "1.0", "x", "0x1", "-", "9223372036854775808", "-9223372036854775809"] {
         stage.any().set("n", text).await.unwrap();
@@ -64,7 +64,7 @@ async fn what_is_no_integer_is_not_counted<B: Backend>() {
     }
 }
 
-async fn a_sum_that_does_not_fit_is_refused_and_changes_nothing<B: Backend>() {
+async fn an_overflow_is_refused_and_changes_nothing<B: Backend>() {
     let stage = Stage::<B>::start().await;
     for (start, over, back) in [(i64::MAX, 1, i64::MIN + 1), (i64::MIN, -1, i64::MAX)] {
         stage.any().set("n", start.to_string()).await.unwrap();
@@ -86,7 +86,7 @@ async fn a_sum_that_does_not_fit_is_refused_and_changes_nothing<B: Backend>() {
 
 const EACH: i64 = 40;
 
-/// Lets each of these count at once, and gives all their answers.
+/// Increments concurrently through all these handles, and returns all results.
 async fn count_at_once<P: Presence>(counting: impl IntoIterator<Item = P>) -> Vec<i64> {
     let counting = counting.into_iter().map(|presence| {
         tokio::spawn(async move {
@@ -105,13 +105,13 @@ async fn count_at_once<P: Presence>(counting: impl IntoIterator<Item = P>) -> Ve
     all
 }
 
-async fn all_that_is_counted_at_once_counts<B: Backend>() {
+async fn no_concurrent_increment_is_lost<B: Backend>() {
     let stage = Stage::<B>::start().await;
     let sums = count_at_once(stage.backend.nodes()).await;
     let total = EACH * stage.backend.nodes().len() as i64;
     let (n, twice) = (total.to_string(), (2 * total).to_string());
     stage
-        .everywhere("all counts", async |node| {
+        .everywhere("all increments are applied", async |node| {
             node.get("n").await.unwrap().unwrap() == n && node.hget("h", "f").await.unwrap().unwrap() == twice
         })
         .await;
@@ -121,7 +121,7 @@ async fn all_that_is_counted_at_once_counts<B: Backend>() {
     }
 }
 
-async fn counting_through_homed_gives_no_number_twice<B: Backend>() {
+async fn atomic_increments_return_unique_values<B: Backend>() {
     let stage = Stage::<B>::start().await;
     let sums = count_at_once(stage.backend.nodes().iter().map(Presence::homed)).await;
     let total = sums.len() as i64;
@@ -130,7 +130,7 @@ async fn counting_through_homed_gives_no_number_twice<B: Backend>() {
     assert_eq!(before, total + 1);
     let own = stage.any().owned().homed();
     match B::DIFFERS.homed {
-        Homed::Counts => assert_eq!(own.incr("n").await, Err(Error::HomedOwned), "at the home it could not be told"),
+        Homed::Counts => assert_eq!(own.incr("n").await, Err(Error::HomedOwned), "it cannot also be owned"),
         Homed::Nothing | Homed::NothingAsRedisIsOne => {}
     }
     assert_eq!(stage.any().homed().hincrbyex("x", "f", 2, 100).await, Ok(2));

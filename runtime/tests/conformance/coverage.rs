@@ -1,4 +1,4 @@
-//! Whether the suite covers what there is, and whether the manual says what the suite holds.
+//! Checks that the suite covers every method and error, and that the manual's table matches the suite.
 
 use std::collections::BTreeSet;
 use std::marker::PhantomData;
@@ -8,7 +8,7 @@ use headcount::{Tracking, Watching};
 use crate::backend::Backend;
 use crate::differs::{Differs, Watches};
 
-/// All cases, as text.
+/// The source text of all cases.
 const CASES: [&str; 12] = [
     include_str!("blocking_pops.rs"),
     include_str!("counters.rs"),
@@ -24,7 +24,7 @@ const CASES: [&str; 12] = [
     include_str!("words.rs"),
 ];
 
-/// Errors that take more than a command to bring about, and where they are tested instead.
+/// Errors that a command alone cannot trigger, and the files that test them instead.
 const ELSEWHERE: [(&str, &str); 5] = [
     ("ForeignType", include_str!("../redis/commands.rs")),
     ("NotConfirmed", include_str!("../nodes/acknowledgement.rs")),
@@ -33,10 +33,10 @@ const ELSEWHERE: [(&str, &str); 5] = [
     ("RefusedByHome", include_str!("../nodes/homes.rs")),
 ];
 
-/// A row of the manual's table: methods, and in which words a backend has them.
+/// A row of the manual's table: methods, and the description of each backend's support.
 struct Row {
     methods: &'static str,
-    /// What the words are about, where the methods stand in other rows too.
+    /// A qualifier, for methods that appear in several rows.
     about: &'static str,
     told: fn(&Differs) -> &'static str,
 }
@@ -62,12 +62,12 @@ const TABLE: [Row; 14] = [
     Row { methods: "owned session", about: "on elements of lists", told: |differs| differs.owned_elements.told() },
 ];
 
-/// What is not of the trait `Presence`.
+/// The row for methods outside the `Presence` trait.
 const BESIDES: Row = row("track watch", |differs| differs.watches.told());
 
 /// The methods that a trait's source declares.
 fn methods(source: &str) -> BTreeSet<&str> {
-    let (_, body) = source.split_once("pub trait Presence").expect("the trait is there");
+    let (_, body) = source.split_once("pub trait Presence").expect("the source has the trait");
     let declared = body.lines().filter_map(|line| line.strip_prefix("    fn "));
     declared.map(|rest| rest.split(['(', '<']).next().unwrap_or_default()).collect()
 }
@@ -85,7 +85,7 @@ fn every_method_of_the_trait_is_in_a_case() {
     assert_eq!(missing, Vec::<&str>::new(), "in no case of the suite");
 }
 
-/// Whether a text calls a method: itself, or by the macros of `types` and `limits`.
+/// Whether the source calls a method, directly or through the macros of `types` and `limits`.
 fn calls(text: &str, method: &str) -> bool {
     [format!(".{method}("), format!(", {method}("), format!("::{method})")].iter().any(|call| text.contains(call))
 }
@@ -113,12 +113,12 @@ fn every_error_is_in_a_case_or_tested_elsewhere() {
 }
 
 #[test]
-fn every_method_has_its_row_in_the_table() {
+fn every_method_has_a_row_in_the_table() {
     let told: BTreeSet<&str> = TABLE.iter().flat_map(|row| row.methods.split(' ')).collect();
     assert_eq!(told, trait_methods());
 }
 
-/// What is told of the backends: the heads of their columns, and how each differs.
+/// Each backend's column heading and behaviour.
 fn backends() -> Vec<(&'static str, Differs)> {
     let mut backends = Vec::new();
     macro_rules! column {
@@ -131,12 +131,12 @@ fn backends() -> Vec<(&'static str, Differs)> {
 }
 
 #[test]
-fn the_manual_has_the_table_of_the_suite() {
+fn the_manuals_table_matches_the_suite() {
     let page = include_str!("../../../docs/redis.md");
     let backends = backends();
     let names: Vec<&str> = backends.iter().map(|(name, _)| *name).collect();
     let head = format!("| method | {} |\n|---|{}\n", names.join(" | "), "---|".repeat(names.len()));
-    let (_, table) = page.split_once(&head).unwrap_or_else(|| panic!("the page has no table with the head\n{head}"));
+    let (_, table) = page.split_once(&head).unwrap_or_else(|| panic!("the page has no table with header\n{head}"));
     let told: Vec<&str> = table.lines().take_while(|line| line.starts_with('|')).collect();
     let rows = TABLE.iter().chain([&BESIDES]).map(|row| {
         let methods: Vec<String> = row.methods.split(' ').map(|method| format!("`{method}`")).collect();
@@ -146,7 +146,7 @@ fn the_manual_has_the_table_of_the_suite() {
     assert_eq!(told, rows.collect::<Vec<String>>());
 }
 
-/// Says of a type whether it has `track` and `watch`: its own constant where it has, the trait's where not.
+/// Detects whether a type has `track` and `watch`: if so, the inherent constant shadows the trait's.
 struct Watched<T>(PhantomData<T>);
 
 trait IsNotWatched {
@@ -160,7 +160,7 @@ impl<T: Tracking + Watching> Watched<T> {
 }
 
 #[test]
-fn tracking_and_watching_are_there_where_the_table_says_so() {
+fn tracking_and_watching_are_implemented_as_the_table_says() {
     macro_rules! check {
         ($module:ident, $backend:ty;) => {
             assert_eq!(Watched::<<$backend as Backend>::Presence>::ANSWER, <$backend>::DIFFERS.watches);

@@ -1,14 +1,13 @@
-//! In what backends differ, in the words that users are told: the cells of the table in `docs/redis.md`.
+//! The documented differences between backends: the cells of the table in `docs/redis.md`.
 //!
-//! A case that has to know asks for these, so a cell that is wrong fails a case, and a difference that is not told
-//! cannot be tested.
+//! Cases branch on these values, so a wrong cell fails a case, and an undocumented difference cannot be tested.
 
-/// Makes an enum of each question: its answers and their words.
+/// Defines an enum for each aspect, with the manual's text for each variant.
 macro_rules! answers {
     ($($(#[$about:meta])* $question:ident { $($answer:ident => $words:literal),+ $(,)? })+) => {$(
         $(#[$about])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-        #[cfg_attr(not(feature = "redis"), allow(dead_code))] // what only a Redis answers, and the table
+        #[cfg_attr(not(feature = "redis"), allow(dead_code))] // some variants are only for Redis
         pub(crate) enum $question { $($answer),+ }
 
         #[cfg(feature = "redis")]
@@ -21,32 +20,32 @@ macro_rules! answers {
 }
 
 answers! {
-    /// What becomes of what several nodes write at once.
+    /// How concurrent writes are resolved.
     Writes { InTurn => "yes", Merged => "yes, merged" }
-    /// What counting answers.
+    /// What an increment returns.
     Counts { Unique => "atomic", AsSeen => "returns the local sum" }
-    /// Who gives answers that must be given once.
+    /// Where atomic commands run.
     Exchanges { Unique => "atomic", AtHome => "atomic, on the key's home node" }
-    /// How a pop waits.
+    /// Where a blocking pop waits.
     Waits { InPlace => "yes", AtHomes => "on the keys' home nodes", OnConnections => "yes, one connection each" }
     /// What `homed()` changes.
     Homed { Nothing => "no effect", Counts => "makes counters atomic", NothingAsRedisIsOne => "no effect: already atomic" }
-    /// Who can be waited for.
+    /// Which acknowledgement levels are supported.
     Acknowledges { Nobody => "no replicas to wait for", Peers => "all levels", OnlyItself => "only `Ack::Local`; other levels are an error" }
     /// What `publish` counts.
     Addresses { Subscriptions => "counts subscriptions", Processes => "counts each process once per topic or pattern" }
-    /// What becomes of rows whose node has died.
+    /// What happens to the ephemeral entries of a crashed node.
     Owned { Alone => "yes", HiddenThenDropped => "hidden when the owner is Down, deleted when it is Gone", Leased => "deleted when the lease expires" }
     /// Whether an element of a list can have an owner.
     OwnedElements { Yes => "yes", Refused => "an error: Redis list elements have no identity" }
-    /// Whether there is `track` and `watch`.
+    /// Whether `track` and `watch` are available.
     Watches {
         Yes => "yes",
         NotThere => "compile error: `RedisPresence` does not implement these traits",
     }
 }
 
-/// What a backend answers.
+/// The behaviour of one backend.
 #[derive(Debug, Clone, Copy)]
 #[cfg_attr(not(feature = "redis"), allow(dead_code))]
 pub(crate) struct Differs {
@@ -60,6 +59,6 @@ pub(crate) struct Differs {
     pub(crate) owned: Owned,
     pub(crate) owned_elements: OwnedElements,
     pub(crate) watches: Watches,
-    /// Whether `max_memory_bytes` holds; otherwise the backend has a cap of its own.
+    /// Whether `max_memory_bytes` is enforced. Otherwise the backend has its own limit.
     pub(crate) caps_memory: bool,
 }

@@ -6,14 +6,14 @@ use crate::backend::Backend;
 use crate::stage::{Stage, some, sorted};
 
 cases![
-    a_field_is_what_was_set_last,
-    of_a_field_that_is_given_twice_the_last_value_stays,
-    a_hash_goes_with_its_last_field,
-    fields_and_values_are_any_bytes,
-    integers_are_written_as_their_digits,
+    a_field_has_the_last_value_set,
+    the_last_value_of_a_repeated_field_wins,
+    a_hash_is_deleted_with_its_last_field,
+    fields_and_values_are_binary_safe,
+    integers_are_stored_as_decimal_strings,
 ];
 
-async fn a_field_is_what_was_set_last<B: Backend>() {
+async fn a_field_has_the_last_value_set<B: Backend>() {
     let stage = Stage::<B>::start().await;
     assert_eq!((stage.any().hget("h", "f").await, stage.any().hexists("h", "f").await), (Ok(None), Ok(false)));
     assert_eq!(stage.any().hset("h", "f", "1").await, Ok(true));
@@ -26,7 +26,7 @@ async fn a_field_is_what_was_set_last<B: Backend>() {
     assert_eq!(all, [("f".into(), "2".into()), ("g".into(), "".into())]);
 }
 
-async fn of_a_field_that_is_given_twice_the_last_value_stays<B: Backend>() {
+async fn the_last_value_of_a_repeated_field_wins<B: Backend>() {
     let stage = Stage::<B>::start().await;
     assert_eq!(stage.any().hset_multiple("twice", &[("f", "1"), ("f", "2")]).await, Ok(1));
     assert_eq!(stage.any().hgetall("twice").await.unwrap(), [("f".into(), "2".into())]);
@@ -37,7 +37,7 @@ async fn of_a_field_that_is_given_twice_the_last_value_stays<B: Backend>() {
     assert_eq!(all, [("f".into(), "6".into()), ("g".into(), "2".into()), ("i".into(), "5".into())]);
 }
 
-async fn a_hash_goes_with_its_last_field<B: Backend>() {
+async fn a_hash_is_deleted_with_its_last_field<B: Backend>() {
     let stage = Stage::<B>::start().await;
     assert_eq!((stage.any().hlen("h").await, stage.any().hgetall("h").await), (Ok(0), Ok(vec![])));
     assert_eq!(stage.any().hdel("h", "f").await, Ok(0));
@@ -49,7 +49,7 @@ async fn a_hash_goes_with_its_last_field<B: Backend>() {
     assert_eq!(stage.any().sadd("h", "now a set").await, Ok(1), "the key is free for any type");
 }
 
-async fn fields_and_values_are_any_bytes<B: Backend>() {
+async fn fields_and_values_are_binary_safe<B: Backend>() {
     let stage = Stage::<B>::start().await;
     let fields = [&b""[..], b"\0", b"\xff\xfe", b"a:b", b"\r\n"];
     for field in fields {
@@ -61,7 +61,7 @@ async fn fields_and_values_are_any_bytes<B: Backend>() {
     assert_eq!(stage.any().hdel(b"", fields).await, Ok(fields.len()));
 }
 
-async fn integers_are_written_as_their_digits<B: Backend>() {
+async fn integers_are_stored_as_decimal_strings<B: Backend>() {
     let stage = Stage::<B>::start().await;
     assert_eq!(stage.any().hset("room", "players", 5).await, Ok(true));
     assert_eq!(stage.any().hget("room", "players").await, Ok(some("5")));

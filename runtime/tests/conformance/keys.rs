@@ -1,4 +1,4 @@
-//! `exists`, `del`, `expire`, `persist`, `ttl`, and what an expiry means for all other commands.
+//! `exists`, `del`, `expire`, `persist`, `ttl`, and the effect of expiry on all other commands.
 
 use std::time::Duration;
 
@@ -9,16 +9,16 @@ use crate::differs::Writes;
 use crate::stage::{Stage, some};
 
 cases![
-    keys_are_counted_as_often_as_they_are_named,
-    an_expiry_is_given_told_and_taken_away,
-    a_life_that_is_over_or_beyond_all_clocks_is_no_expiry,
-    what_has_expired_is_missing_everywhere_whatever_it_was,
-    what_is_written_after_an_expiry_lives,
-    a_deadline_ends_with_its_key,
-    what_nodes_write_at_once_ends_the_same_on_all,
+    exists_counts_repeated_keys_and_del_does_not,
+    an_expiry_can_be_set_read_and_removed,
+    a_non_positive_or_huge_ttl_is_refused_or_deletes_the_key,
+    an_expired_key_of_any_type_is_missing_on_every_node,
+    a_key_written_after_it_expired_has_no_ttl,
+    an_expiry_is_removed_with_its_key,
+    concurrent_writes_converge,
 ];
 
-async fn keys_are_counted_as_often_as_they_are_named<B: Backend>() {
+async fn exists_counts_repeated_keys_and_del_does_not<B: Backend>() {
     let stage = Stage::<B>::start().await;
     assert_eq!(stage.any().exists(["a", "b"]).await, Ok(0));
     stage.any().set("a", "").await.unwrap();
@@ -26,12 +26,12 @@ async fn keys_are_counted_as_often_as_they_are_named<B: Backend>() {
     stage.any().rpush("", "e").await.unwrap();
     assert_eq!(stage.any().exists([&b"a"[..], b"a", b"\xff\0", b"", b"missing"]).await, Ok(4));
     assert_eq!(stage.any().del(["missing", "nor this"]).await, Ok(0));
-    assert_eq!(stage.any().del([&b"a"[..], b"a", b"\xff\0"]).await, Ok(2), "the second time it is not there");
+    assert_eq!(stage.any().del([&b"a"[..], b"a", b"\xff\0"]).await, Ok(2), "a repeated key is deleted once");
     assert_eq!(stage.any().exists([&b"a"[..], b"\xff\0", b""]).await, Ok(1));
     assert_eq!(stage.any().del("").await, Ok(1));
 }
 
-async fn an_expiry_is_given_told_and_taken_away<B: Backend>() {
+async fn an_expiry_can_be_set_read_and_removed<B: Backend>() {
     let stage = Stage::<B>::start().await;
     let within = |ttl, most: u64| {
         let Ok(Ttl::Remaining(left)) = ttl else { panic!("{ttl:?}") };
@@ -49,7 +49,7 @@ async fn an_expiry_is_given_told_and_taken_away<B: Backend>() {
         assert_eq!(stage.any().persist(key).await, Ok(false));
         assert_eq!(stage.any().expire(key, 1_000).await, Ok(true));
         within(stage.any().ttl(key).await, 1_000);
-        assert_eq!(stage.any().expire(key, 100).await, Ok(true), "it may come sooner too");
+        assert_eq!(stage.any().expire(key, 100).await, Ok(true), "a TTL can be shortened");
         within(stage.any().ttl(key).await, 100);
         assert_eq!(stage.any().persist(key).await, Ok(true));
         assert_eq!((stage.any().persist(key).await, stage.any().ttl(key).await), (Ok(false), Ok(Ttl::Never)));
@@ -62,10 +62,10 @@ async fn an_expiry_is_given_told_and_taken_away<B: Backend>() {
     assert_eq!(stage.any().ttl("set").await, Ok(Ttl::Never));
     stage.any().expire("set", 100).await.unwrap();
     stage.any().sadd("set", "o").await.unwrap();
-    within(stage.any().ttl("set").await, 100); // a write into it changes nothing of that
+    within(stage.any().ttl("set").await, 100); // adding a member keeps the TTL
 }
 
-async fn a_life_that_is_over_or_beyond_all_clocks_is_no_expiry<B: Backend>() {
+async fn a_non_positive_or_huge_ttl_is_refused_or_deletes_the_key<B: Backend>() {
     let stage = Stage::<B>::start().await;
     for seconds in [0, -1, i64::MIN, i64::MAX] {
         let refused = Err(Error::InvalidExpiry { command: "setex" });
@@ -92,7 +92,7 @@ async fn a_life_that_is_over_or_beyond_all_clocks_is_no_expiry<B: Backend>() {
     }
 }
 
-async fn what_has_expired_is_missing_everywhere_whatever_it_was<B: Backend>() {
+async fn an_expired_key_of_any_type_is_missing_on_every_node<B: Backend>() {
     let stage = Stage::<B>::start().await;
     stage.any().setex("string", "v", 1).await.unwrap();
     stage.any().sadd("set", ["a", "b"]).await.unwrap();
@@ -121,7 +121,7 @@ async fn what_has_expired_is_missing_everywhere_whatever_it_was<B: Backend>() {
     assert_eq!(stage.any().set_nx("lock", "you").await, Ok(true));
 }
 
-async fn what_is_written_after_an_expiry_lives<B: Backend>() {
+async fn a_key_written_after_it_expired_has_no_ttl<B: Backend>() {
     let stage = Stage::<B>::start().await;
     stage.any().setex("n", "41", 1).await.unwrap();
     stage.any().setex("other type", "v", 1).await.unwrap();
@@ -132,7 +132,7 @@ async fn what_is_written_after_an_expiry_lives<B: Backend>() {
     }
     let all = ["n", "other type", "list", "hash"];
     stage.everywhere("all have expired", async |node| node.exists(all).await == Ok(0)).await;
-    assert_eq!(stage.any().incr("n").await, Ok(1), "it counts anew");
+    assert_eq!(stage.any().incr("n").await, Ok(1), "it restarts from zero");
     assert_eq!(stage.any().sadd("other type", "m").await, Ok(1));
     assert_eq!(stage.any().lpush("list", "new").await, Ok(1));
     assert_eq!(stage.any().hset("hash", "new", "v").await, Ok(true));
@@ -143,7 +143,7 @@ async fn what_is_written_after_an_expiry_lives<B: Backend>() {
     assert_eq!(stage.any().hgetall("hash").await.unwrap(), [("new".into(), "v".into())]);
 }
 
-async fn a_deadline_ends_with_its_key<B: Backend>() {
+async fn an_expiry_is_removed_with_its_key<B: Backend>() {
     let stage = Stage::<B>::start().await;
     for round in 0..2 {
         assert_eq!(stage.any().ttl("set").await, Ok(Ttl::Missing), "round {round}");
@@ -162,7 +162,7 @@ async fn a_deadline_ends_with_its_key<B: Backend>() {
     }
 }
 
-async fn what_nodes_write_at_once_ends_the_same_on_all<B: Backend>() {
+async fn concurrent_writes_converge<B: Backend>() {
     let stage = Stage::<B>::start().await;
     let nodes = stage.backend.hasty();
     for round in 0..20 {
@@ -179,15 +179,15 @@ async fn what_nodes_write_at_once_ends_the_same_on_all<B: Backend>() {
     match B::DIFFERS.writes {
         Writes::InTurn => {
             for node in &nodes {
-                assert!(whole(node).await, "at once");
+                assert!(whole(node).await, "visible immediately");
             }
         }
-        Writes::Merged => stage.everywhere("each has what the others wrote", whole).await,
+        Writes::Merged => stage.everywhere("all writes are replicated", whole).await,
     }
     let list = nodes[0].lrange("list", 0, -1).await.unwrap();
     let value = nodes[0].get("k").await.unwrap().unwrap();
     for node in &nodes {
-        // All have all, so all see the same.
+        // Every node has every write, so all read the same.
         assert_eq!(node.lrange("list", 0, -1).await.unwrap(), list);
         assert_eq!(node.get("k").await.unwrap().unwrap(), value);
     }

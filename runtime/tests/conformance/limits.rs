@@ -1,4 +1,4 @@
-//! Caps: at each of them and one past it, and no values at all.
+//! Limits: at each bound and one beyond it, and empty argument lists.
 
 use headcount::{Error, Limits, Presence};
 
@@ -6,14 +6,14 @@ use crate::backend::Backend;
 use crate::stage::{DEADLINE, Stage, some};
 
 cases![
-    a_key_at_the_cap_is_taken_and_a_longer_one_refused,
-    a_value_at_the_cap_is_taken_and_a_longer_one_refused,
-    as_many_values_as_the_cap_are_taken_and_no_more,
-    the_bytes_of_a_command_have_a_cap,
-    topics_messages_and_subscriptions_have_caps,
+    a_key_at_the_limit_is_accepted_and_a_longer_one_refused,
+    a_value_at_the_limit_is_accepted_and_a_longer_one_refused,
+    the_number_of_arguments_is_limited,
+    the_total_size_of_a_command_is_limited,
+    topics_messages_and_subscriptions_are_limited,
     commands_without_values_have_the_wrong_arity,
-    blocked_pops_have_a_cap,
-    over_the_cap_of_memory_nothing_is_added_and_all_else_goes_on,
+    blocked_pops_are_limited,
+    above_the_memory_limit_only_writes_that_add_data_are_refused,
 ];
 
 fn small() -> Limits {
@@ -24,7 +24,7 @@ fn small() -> Limits {
     limits
 }
 
-/// Asks that commands are refused because something is too large.
+/// Asserts that each command fails with `Error::TooLarge`.
 macro_rules! too_large {
     ($stage:ident, $what:literal, $bytes:literal, $name:literal, $($command:ident($($arg:expr),*)),+ $(,)?) => {$(
         let refused = $stage.any().$command($($arg),*).await.unwrap_err();
@@ -34,7 +34,7 @@ macro_rules! too_large {
     )+};
 }
 
-async fn a_key_at_the_cap_is_taken_and_a_longer_one_refused<B: Backend>() {
+async fn a_key_at_the_limit_is_accepted_and_a_longer_one_refused<B: Backend>() {
     let stage = Stage::<B>::with(small()).await;
     assert_eq!(stage.any().set("123", "v").await, Ok(()));
     assert_eq!(stage.any().get("123").await, Ok(some("v")));
@@ -59,11 +59,11 @@ async fn a_key_at_the_cap_is_taken_and_a_longer_one_refused<B: Backend>() {
     let expected = Error::TooLarge { what: "counter's field", bytes: long.len(), limit, name };
     assert_eq!(refused, [Err(expected.clone()), Err(expected)]);
     assert_eq!(stage.any().hincrby("c", &*fits, 1).await, Ok(1));
-    assert_eq!(stage.any().get("1234").await, Ok(None), "who reads is told that it is not there");
+    assert_eq!(stage.any().get("1234").await, Ok(None), "a read of an overlong key finds nothing");
     assert_eq!(stage.any().exists("h").await, Ok(0));
 }
 
-async fn a_value_at_the_cap_is_taken_and_a_longer_one_refused<B: Backend>() {
+async fn a_value_at_the_limit_is_accepted_and_a_longer_one_refused<B: Backend>() {
     let stage = Stage::<B>::with(small()).await;
     assert_eq!(stage.any().set("k", "1234").await, Ok(()));
     assert_eq!(stage.any().hset("h", "1234", "1234").await, Ok(true));
@@ -82,11 +82,11 @@ async fn a_value_at_the_cap_is_taken_and_a_longer_one_refused<B: Backend>() {
     too_large!(stage, "value", 5, "max_value_bytes", getset("k", "12345"), set_nx_ex("n", "12345", 1));
     too_large!(stage, "value", 5, "max_value_bytes", compare_and_set("k", Some(b"1234"), Some(b"12345")));
     too_large!(stage, "value", 5, "max_value_bytes", compare_and_set_ex("k", Some(b"1234"), "12345", 1));
-    assert_eq!(stage.any().get("k").await, Ok(some("1234")), "as it was");
+    assert_eq!(stage.any().get("k").await, Ok(some("1234")), "the value is unchanged");
     assert_eq!(stage.any().exists(["s", "l", "n"]).await, Ok(0));
 }
 
-async fn as_many_values_as_the_cap_are_taken_and_no_more<B: Backend>() {
+async fn the_number_of_arguments_is_limited<B: Backend>() {
     let stage = Stage::<B>::with(small()).await;
     assert_eq!(stage.any().sadd("s", ["1", "2", "3", "4"]).await, Ok(4));
     assert_eq!(stage.any().hset_multiple("h", &[("f", "1"), ("g", "2")]).await, Ok(2));
@@ -105,7 +105,7 @@ async fn as_many_values_as_the_cap_are_taken_and_no_more<B: Backend>() {
     assert_eq!((stage.any().scard("s").await, stage.any().exists("l").await), (Ok(4), Ok(0)));
 }
 
-async fn the_bytes_of_a_command_have_a_cap<B: Backend>() {
+async fn the_total_size_of_a_command_is_limited<B: Backend>() {
     let stage = Stage::<B>::with(small()).await;
     assert_eq!(stage.any().sadd("s", ["1234", "5678"]).await, Ok(2));
     too_large!(
@@ -128,7 +128,7 @@ async fn the_bytes_of_a_command_have_a_cap<B: Backend>() {
     assert_eq!((stage.any().scard("s").await, stage.any().exists(["l", "h"]).await), (Ok(2), Ok(0)));
 }
 
-async fn topics_messages_and_subscriptions_have_caps<B: Backend>() {
+async fn topics_messages_and_subscriptions_are_limited<B: Backend>() {
     let stage = Stage::<B>::with(small()).await;
     let presence = stage.any();
     let first = presence.subscribe("1234").await.unwrap();
@@ -159,7 +159,7 @@ async fn commands_without_values_have_the_wrong_arity<B: Backend>() {
     assert_eq!(stage.any().del(none()).await, Err(refused("del")));
 }
 
-async fn blocked_pops_have_a_cap<B: Backend>() {
+async fn blocked_pops_are_limited<B: Backend>() {
     let mut limits = Limits::default();
     limits.max_blocked_pops = 0;
     let stage = Stage::<B>::with(limits).await;
@@ -168,12 +168,12 @@ async fn blocked_pops_have_a_cap<B: Backend>() {
     assert_eq!(stage.any().blpop("l", DEADLINE).await, Err(refused));
 }
 
-async fn over_the_cap_of_memory_nothing_is_added_and_all_else_goes_on<B: Backend>() {
+async fn above_the_memory_limit_only_writes_that_add_data_are_refused<B: Backend>() {
     let mut limits = Limits::default();
     limits.max_memory_bytes = 1 << 20;
     let stage = Stage::<B>::with(limits).await;
     if !B::DIFFERS.caps_memory {
-        return; // Its cap is set there, and `redis/faults.rs` is about what it then says.
+        return; // Redis enforces its own limit, which `redis/faults.rs` tests.
     }
     let members: Vec<String> = (0..10_000).map(|n| format!("{n:0150}")).collect();
     stage.any().set("k", "v").await.unwrap();

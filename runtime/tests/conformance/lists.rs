@@ -7,9 +7,9 @@ use crate::stage::{Stage, some};
 
 cases![
     a_list_grows_and_shrinks_at_both_ends,
-    a_range_counts_from_either_end_and_is_cut_to_what_is_there,
-    elements_are_any_bytes_and_may_be_equal,
-    each_element_is_popped_once_whoever_pops,
+    a_range_is_indexed_from_either_end_and_clamped,
+    elements_are_binary_safe_and_may_repeat,
+    concurrent_pops_return_each_element_once,
 ];
 
 async fn a_list_grows_and_shrinks_at_both_ends<B: Backend>() {
@@ -17,7 +17,7 @@ async fn a_list_grows_and_shrinks_at_both_ends<B: Backend>() {
     assert_eq!((stage.any().llen("l").await, stage.any().lpop("l").await), (Ok(0), Ok(None)));
     assert_eq!(stage.any().rpop("l").await, Ok(None));
     assert_eq!(stage.any().rpush("l", ["c", "d"]).await, Ok(2));
-    assert_eq!(stage.any().lpush("l", ["b", "a"]).await, Ok(4), "the last given is the first");
+    assert_eq!(stage.any().lpush("l", ["b", "a"]).await, Ok(4), "the last argument is the head");
     assert_eq!(stage.any().rpush("l", "e").await, Ok(5));
     assert_eq!(stage.any().lrange("l", 0, -1).await.unwrap(), ["a", "b", "c", "d", "e"]);
     assert_eq!((stage.any().lpop("l").await, stage.any().rpop("l").await), (Ok(some("a")), Ok(some("e"))));
@@ -29,7 +29,7 @@ async fn a_list_grows_and_shrinks_at_both_ends<B: Backend>() {
     assert_eq!(stage.any().hset("l", "f", "v").await, Ok(true), "the key is free for any type");
 }
 
-async fn a_range_counts_from_either_end_and_is_cut_to_what_is_there<B: Backend>() {
+async fn a_range_is_indexed_from_either_end_and_clamped<B: Backend>() {
     let stage = Stage::<B>::start().await;
     stage.any().rpush("l", ["a", "b", "c"]).await.unwrap();
     for (start, stop, expected) in [
@@ -53,7 +53,7 @@ async fn a_range_counts_from_either_end_and_is_cut_to_what_is_there<B: Backend>(
     assert_eq!(stage.any().lrange("missing", 0, -1).await, Ok(vec![]));
 }
 
-async fn elements_are_any_bytes_and_may_be_equal<B: Backend>() {
+async fn elements_are_binary_safe_and_may_repeat<B: Backend>() {
     let stage = Stage::<B>::start().await;
     let elements = [&b""[..], b"\0\xff", b"same", b"same", b""];
     assert_eq!(stage.any().rpush(b"\xff", elements).await, Ok(5));
@@ -63,7 +63,7 @@ async fn elements_are_any_bytes_and_may_be_equal<B: Backend>() {
     }
 }
 
-async fn each_element_is_popped_once_whoever_pops<B: Backend>() {
+async fn concurrent_pops_return_each_element_once<B: Backend>() {
     let stage = Stage::<B>::start().await;
     let jobs: Vec<String> = (0..100).map(|job| format!("{job:02}")).collect();
     stage.any().rpush("jobs", &jobs).await.unwrap();

@@ -40,10 +40,10 @@ impl Backend for Local {
     }
 
     async fn leave(&mut self) -> LocalPresence {
-        panic!("it is as long as its process: Owned::Alone")
+        panic!("a LocalPresence lives as long as its process")
     }
 
     async fn crash(&mut self) {
-        panic!("it is as long as its process: Owned::Alone")
+        panic!("a LocalPresence lives as long as its process")
     }
 }

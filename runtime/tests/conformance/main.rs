@@ -1,14 +1,13 @@
-//! One suite for all backends: what [`Presence`](headcount::Presence) answers, whatever stands behind it.
+//! The conformance suite: the behaviour of [`Presence`](headcount::Presence) on every backend.
 //!
-//! A case is written once, over the trait, and becomes a test for each backend. Where a backend has several nodes each
-//! command goes to a random one, and what is read was written so that all have it. A backend is added by a line in
-//! `backends!`, beside what starts it ([`backend::Backend`]); the words in which it differs from the others
-//! ([`differs`]) are what cases ask and what the table of the manual is made of. `coverage` fails when a method or an
-//! error of the trait is in no case.
+//! A case is written once, generic over the trait, and becomes a test for each backend. If a backend has several nodes,
+//! each command goes to a random one, and writes wait until all nodes have them. To add a backend, implement
+//! [`backend::Backend`] and add a line to `backends!`. Its documented differences ([`differs`]) drive both the cases
+//! and the manual's table. `coverage` fails if a method or error of the trait appears in no case.
 
-#![allow(clippy::unwrap_used)] // All of this is a test, what helps there too.
+#![allow(clippy::unwrap_used)] // The helpers are test code too.
 
-/// The backends, one a line: runs a macro for each.
+/// Invokes a macro once for each backend.
 macro_rules! backends {
     ($run:ident! { $($args:tt)* }) => {
         $run! { local, crate::local::Local; $($args)* }
@@ -18,7 +17,7 @@ macro_rules! backends {
     };
 }
 
-/// Makes a test of each case for each backend.
+/// Generates a test for each case and backend.
 macro_rules! cases {
     ($($case:ident),+ $(,)?) => {
         backends! { tests_on! { $($case),+ } }
@@ -46,7 +45,7 @@ mod over_redis;
 #[path = "../../../cluster/tests/ports/mod.rs"]
 mod ports;
 #[cfg(feature = "redis")]
-#[allow(dead_code)] // the tests of presence over a Redis use more of it
+#[allow(dead_code)] // the Redis backend's tests use more of it
 #[path = "../redis/server.rs"]
 mod server;
 mod stage;

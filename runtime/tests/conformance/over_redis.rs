@@ -1,4 +1,4 @@
-//! Three nodes over one real Redis, with no more rights than the manual names.
+//! Three nodes on one real Redis, with only the ACL permissions that the manual lists.
 
 use headcount::{Limits, RedisPresence};
 
@@ -54,7 +54,7 @@ impl Backend for OverRedis {
     }
 
     async fn crash(&mut self) {
-        // Without a word: the last handle takes the heartbeat along.
+        // Dropping the last handle stops the heartbeat without a graceful leave.
         self.nodes.pop().expect("a node");
     }
 }

@@ -9,16 +9,16 @@ use crate::differs::{Acknowledges, Owned, OwnedElements};
 use crate::stage::{DEADLINE, Stage, next, some, sorted};
 
 cases![
-    a_session_takes_its_rows_with_its_last_handle_and_leaves_those_of_others,
-    what_a_node_owns_goes_when_it_leaves,
-    what_a_node_owns_goes_when_it_dies,
-    who_has_left_is_refused,
-    what_must_be_answered_once_cannot_be_owned,
-    an_element_is_owned_where_elements_can_be_told_apart,
-    a_write_returns_when_those_have_it_who_were_asked_for,
+    dropping_a_sessions_last_handle_removes_only_its_own_entries,
+    ephemeral_entries_are_removed_when_their_node_leaves,
+    ephemeral_entries_are_removed_when_their_node_crashes,
+    commands_fail_after_the_node_has_left,
+    atomic_commands_cannot_be_owned,
+    list_elements_can_be_owned_if_the_backend_supports_it,
+    a_write_waits_for_the_requested_acknowledgements,
 ];
 
-async fn a_session_takes_its_rows_with_its_last_handle_and_leaves_those_of_others<B: Backend>() {
+async fn dropping_a_sessions_last_handle_removes_only_its_own_entries<B: Backend>() {
     let stage = Stage::<B>::start().await;
     let (first, second) = (stage.any().session(), stage.any().session());
     first.sadd("lobby", ["alice", "both", "shared"]).await.unwrap();
@@ -38,7 +38,7 @@ async fn a_session_takes_its_rows_with_its_last_handle_and_leaves_those_of_other
     assert_eq!(stage.any().get("string").await, Ok(some("v")), "there is another handle");
     drop(clone);
     stage
-        .everywhere("the session has left", async |node| {
+        .everywhere("the session's entries are removed", async |node| {
             node.exists("string").await == Ok(0)
                 && node.hlen("at").await == Ok(1)
                 && node.scard("lobby").await == Ok(4)
@@ -46,17 +46,17 @@ async fn a_session_takes_its_rows_with_its_last_handle_and_leaves_those_of_other
         })
         .await;
     assert_eq!(sorted(stage.any().smembers("lobby").await.unwrap()), ["bob", "both", "node's", "shared"]);
-    assert_eq!(stage.any().hget("at", "taken over").await, Ok(some("2")), "who overwrites takes over");
+    assert_eq!(stage.any().hget("at", "taken over").await, Ok(some("2")), "overwriting takes ownership");
     drop(second);
     let left = async |node: &B::Presence| sorted(node.smembers("lobby").await.unwrap()) == ["node's", "shared"];
-    stage.everywhere("the other session has left", left).await;
+    stage.everywhere("the other session's entries are removed", left).await;
 }
 
-/// Lets the last node own something, end, and the others see it go.
+/// Writes ephemeral entries on the last node, stops it, and checks that the other nodes remove them.
 async fn what_it_owned_goes<B: Backend>(end: impl AsyncFn(&mut B)) {
     let mut stage = Stage::<B>::start().await;
     if B::DIFFERS.owned == Owned::Alone {
-        return; // It ends with all that it has.
+        return; // The only node takes all data with it.
     }
     {
         let nodes = stage.backend.nodes();
@@ -73,7 +73,7 @@ async fn what_it_owned_goes<B: Backend>(end: impl AsyncFn(&mut B)) {
     }
     end(&mut stage.backend).await;
     stage
-        .everywhere("what it owned has gone", async |node| {
+        .everywhere("its ephemeral entries are removed", async |node| {
             node.exists(["at", "leader"]).await == Ok(0)
                 && node.get("players").await == Ok(some("3"))
                 && node.smembers("lobby").await.unwrap() == ["both"]
@@ -83,18 +83,18 @@ async fn what_it_owned_goes<B: Backend>(end: impl AsyncFn(&mut B)) {
     assert_eq!(stage.any().get("shared").await, Ok(some("stays")));
 }
 
-async fn what_a_node_owns_goes_when_it_leaves<B: Backend>() {
+async fn ephemeral_entries_are_removed_when_their_node_leaves<B: Backend>() {
     what_it_owned_goes(async |backend: &mut B| drop(backend.leave().await)).await;
 }
 
-async fn what_a_node_owns_goes_when_it_dies<B: Backend>() {
+async fn ephemeral_entries_are_removed_when_their_node_crashes<B: Backend>() {
     what_it_owned_goes(async |backend: &mut B| backend.crash().await).await;
 }
 
-async fn who_has_left_is_refused<B: Backend>() {
+async fn commands_fail_after_the_node_has_left<B: Backend>() {
     let mut stage = Stage::<B>::start().await;
     if B::DIFFERS.owned == Owned::Alone {
-        return; // It does not leave.
+        return; // This backend cannot leave.
     }
     let mut heard = stage.backend.nodes()[2].subscribe("t").await.unwrap();
     let left = stage.backend.leave().await;
@@ -111,7 +111,7 @@ async fn who_has_left_is_refused<B: Backend>() {
     assert_eq!(stage.any().exists(["k", "s", "n"]).await, Ok(0));
 }
 
-async fn what_must_be_answered_once_cannot_be_owned<B: Backend>() {
+async fn atomic_commands_cannot_be_owned<B: Backend>() {
     let stage = Stage::<B>::start().await;
     for handle in [stage.any().owned(), stage.any().session()] {
         assert_eq!(handle.set_nx("k", "v").await, Err(Error::HomedOwned));
@@ -123,7 +123,7 @@ async fn what_must_be_answered_once_cannot_be_owned<B: Backend>() {
     assert_eq!(stage.any().exists("k").await, Ok(0));
 }
 
-async fn an_element_is_owned_where_elements_can_be_told_apart<B: Backend>() {
+async fn list_elements_can_be_owned_if_the_backend_supports_it<B: Backend>() {
     let stage = Stage::<B>::start().await;
     let session = stage.any().session();
     match B::DIFFERS.owned_elements {
@@ -132,7 +132,7 @@ async fn an_element_is_owned_where_elements_can_be_told_apart<B: Backend>() {
             assert_eq!(stage.any().lpush("l", "same").await, Ok(3));
             drop(session);
             let left = async |node: &B::Presence| node.lrange("l", 0, -1).await.unwrap() == ["same"];
-            stage.everywhere("the session's elements have gone", left).await;
+            stage.everywhere("the session's elements are removed", left).await;
         }
         OwnedElements::Refused => {
             assert!(matches!(session.rpush("l", "own").await, Err(Error::Backend { .. })));
@@ -142,14 +142,14 @@ async fn an_element_is_owned_where_elements_can_be_told_apart<B: Backend>() {
     }
 }
 
-async fn a_write_returns_when_those_have_it_who_were_asked_for<B: Backend>() {
+async fn a_write_waits_for_the_requested_acknowledgements<B: Backend>() {
     let stage = Stage::<B>::start().await;
     let asked = |ack| stage.any().acknowledged(ack, DEADLINE);
     assert_eq!(asked(Ack::Local).incr("n").await, Ok(1));
     let peers = stage.backend.nodes().len() - 1;
     match B::DIFFERS.acknowledges {
         Acknowledges::Nobody | Acknowledges::Peers => {
-            stage.everywhere("all have it", async |node| node.get("n").await == Ok(some("1"))).await;
+            stage.everywhere("it is replicated", async |node| node.get("n").await == Ok(some("1"))).await;
             for (n, ack) in [Ack::Peers(peers), Ack::Majority, Ack::All].into_iter().enumerate() {
                 assert_eq!(asked(ack).incr("n").await.map(|sum| sum > 1), Ok(true), "{ack:?}");
                 assert_eq!(asked(ack).sadd("s", n.to_string()).await, Ok(1), "{ack:?}");
@@ -166,5 +166,5 @@ async fn a_write_returns_when_those_have_it_who_were_asked_for<B: Backend>() {
             }
         }
     }
-    assert_eq!(stage.any().exists("k").await, Ok(0), "what cannot be promised is not written");
+    assert_eq!(stage.any().exists("k").await, Ok(0), "a refused write has no effect");
 }

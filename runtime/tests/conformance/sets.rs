@@ -6,14 +6,14 @@ use crate::backend::Backend;
 use crate::stage::{Stage, sorted};
 
 cases![
-    additions_and_removals_count_what_they_change,
-    a_set_has_each_member_once_and_goes_with_the_last,
-    an_intersection_has_what_all_have_and_a_missing_set_empties_it,
-    members_are_any_bytes,
-    a_large_set_is_whole,
+    sadd_and_srem_return_the_number_of_changed_members,
+    a_set_has_unique_members_and_is_deleted_with_the_last,
+    sinter_returns_common_members_and_treats_a_missing_set_as_empty,
+    members_are_binary_safe,
+    a_large_set_keeps_all_members,
 ];
 
-async fn additions_and_removals_count_what_they_change<B: Backend>() {
+async fn sadd_and_srem_return_the_number_of_changed_members<B: Backend>() {
     let stage = Stage::<B>::start().await;
     assert_eq!(stage.any().srem("s", "a").await, Ok(0));
     assert_eq!(stage.any().sadd("s", ["a", "b", "a"]).await, Ok(2));
@@ -27,7 +27,7 @@ async fn additions_and_removals_count_what_they_change<B: Backend>() {
     assert_eq!((stage.any().sismember("s", "b").await, stage.any().sismember("s", "a").await), (Ok(true), Ok(false)));
 }
 
-async fn a_set_has_each_member_once_and_goes_with_the_last<B: Backend>() {
+async fn a_set_has_unique_members_and_is_deleted_with_the_last<B: Backend>() {
     let stage = Stage::<B>::start().await;
     assert_eq!(stage.any().smembers("s").await.unwrap().len(), 0);
     assert_eq!((stage.any().scard("s").await, stage.any().sismember("s", "a").await), (Ok(0), Ok(false)));
@@ -40,7 +40,7 @@ async fn a_set_has_each_member_once_and_goes_with_the_last<B: Backend>() {
     assert_eq!(stage.any().rpush("s", "now a list").await, Ok(1), "the key is free for any type");
 }
 
-async fn an_intersection_has_what_all_have_and_a_missing_set_empties_it<B: Backend>() {
+async fn sinter_returns_common_members_and_treats_a_missing_set_as_empty<B: Backend>() {
     let stage = Stage::<B>::start().await;
     stage.any().sadd("s", ["1", "2", "3", "4"]).await.unwrap();
     stage.any().sadd("t", ["2", "3", "4", "5"]).await.unwrap();
@@ -52,7 +52,7 @@ async fn an_intersection_has_what_all_have_and_a_missing_set_empties_it<B: Backe
     assert_eq!(stage.any().sinter("missing").await, Ok(vec![]));
 }
 
-async fn members_are_any_bytes<B: Backend>() {
+async fn members_are_binary_safe<B: Backend>() {
     let stage = Stage::<B>::start().await;
     let members = [&b""[..], b"\0", b"\0\0", b"\xff", b"\r\n", b"1", b"01"];
     assert_eq!(stage.any().sadd(b"\0\xff", members).await, Ok(members.len()));
@@ -64,7 +64,7 @@ async fn members_are_any_bytes<B: Backend>() {
     }
 }
 
-async fn a_large_set_is_whole<B: Backend>() {
+async fn a_large_set_keeps_all_members<B: Backend>() {
     let stage = Stage::<B>::start().await;
     let members: Vec<String> = (0..10_000).map(|n| format!("{n:05}")).collect();
     assert_eq!(stage.any().sadd("s", &members).await, Ok(10_000));

@@ -1,6 +1,6 @@
-//! A backend on which a case plays, and the chance that chooses its nodes.
+//! The test fixture: a running backend, and the random choice of a node for each command.
 //!
-//! The choices follow from a seed, which a failing test prints: `HEADCOUNT_CONFORMANCE_SEED` plays them again.
+//! The choices derive from a seed, which a failing test prints. Set `HEADCOUNT_CONFORMANCE_SEED` to replay them.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use rand::seq::IndexedRandom;
 
 use crate::backend::Backend;
 
-/// What nothing should take. Reaching it is a failure, so no test waits for it.
+/// The timeout of every wait. Only a failing test reaches it.
 pub(crate) const DEADLINE: Duration = Duration::from_mins(1);
 
 pub(crate) struct Stage<B> {
@@ -32,13 +32,13 @@ impl<B: Backend> Stage<B> {
         Self { backend: B::start(limits).await, chance: Mutex::new(SmallRng::seed_from_u64(seed)) }
     }
 
-    /// A handle to a random node. What is written through it is on all nodes when the call returns.
+    /// A handle to a random node. A write through it is on all nodes when the call returns.
     pub(crate) fn any(&self) -> B::Presence {
         let nodes = self.backend.nodes();
-        nodes.choose(&mut *self.chance.lock()).expect("a node lives").clone()
+        nodes.choose(&mut *self.chance.lock()).expect("a node is running").clone()
     }
 
-    /// Waits until something holds on every node.
+    /// Waits until a condition holds on every node.
     pub(crate) async fn everywhere(&self, what: &str, holds: impl AsyncFn(&B::Presence) -> bool) {
         for node in self.backend.nodes() {
             until(what, async || holds(&node).await).await;
@@ -54,29 +54,29 @@ fn seed() -> u64 {
     }
 }
 
-/// Waits until something holds.
+/// Waits until a condition holds.
 pub(crate) async fn until(what: &str, holds: impl AsyncFn() -> bool) {
     let reached = async {
         while !holds().await {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(DEADLINE, reached).await.unwrap_or_else(|_| panic!("not reached: {what}"));
+    tokio::time::timeout(DEADLINE, reached).await.unwrap_or_else(|_| panic!("timed out waiting for: {what}"));
 }
 
-/// What a subscriber hears next.
+/// The subscription's next event.
 pub(crate) async fn next(subscription: &mut Subscription) -> Option<Event> {
-    tokio::time::timeout(DEADLINE, subscription.recv()).await.expect("something is heard")
+    tokio::time::timeout(DEADLINE, subscription.recv()).await.expect("an event arrives")
 }
 
-/// Values of which no order is promised.
+/// Sorts values whose order is unspecified.
 pub(crate) fn sorted<T: Ord>(values: impl IntoIterator<Item = T>) -> Vec<T> {
     let mut values: Vec<T> = values.into_iter().collect();
     values.sort();
     values
 }
 
-/// A value, as replies have it.
+/// A value in the form that replies use.
 #[allow(clippy::unnecessary_wraps)] // so that it can be compared with a reply
 pub(crate) fn some(value: &'static (impl AsRef<[u8]> + ?Sized)) -> Option<Bytes> {
     Some(Bytes::from_static(value.as_ref()))

@@ -1,4 +1,4 @@
-//! `set`, `setex`, `get`, and what is answered once: `set_nx`, `set_nx_ex`, `getset`, `compare_and_set`,
+//! `set`, `setex`, `get`, and the atomic commands `set_nx`, `set_nx_ex`, `getset`, `compare_and_set` and
 //! `compare_and_set_ex`.
 
 use headcount::{Error, Presence, Ttl};
@@ -7,16 +7,16 @@ use crate::backend::Backend;
 use crate::stage::{Stage, some};
 
 cases![
-    a_string_is_what_was_set_last,
-    a_set_replaces_any_type_and_ends_an_expiry,
-    set_nx_sets_only_what_is_missing,
-    getset_answers_what_was_there,
-    compare_and_set_sets_and_removes_only_what_is_as_expected,
-    a_lock_is_kept_by_who_holds_it,
-    of_all_who_want_a_lock_at_once_one_gets_it,
+    get_returns_the_last_value_set,
+    set_replaces_any_type_and_clears_the_expiry,
+    set_nx_sets_only_a_missing_key,
+    getset_returns_the_previous_value,
+    compare_and_set_writes_or_deletes_only_on_a_match,
+    only_the_holder_can_renew_a_lock,
+    exactly_one_concurrent_caller_acquires_a_lock,
 ];
 
-async fn a_string_is_what_was_set_last<B: Backend>() {
+async fn get_returns_the_last_value_set<B: Backend>() {
     let stage = Stage::<B>::start().await;
     assert_eq!(stage.any().get("k").await, Ok(None));
     for value in [&b"v"[..], b"", b"\xff\0\r\n", b"last"] {
@@ -33,7 +33,7 @@ async fn a_string_is_what_was_set_last<B: Backend>() {
     assert_eq!(stage.any().get("k").await, Ok(some("short")));
 }
 
-async fn a_set_replaces_any_type_and_ends_an_expiry<B: Backend>() {
+async fn set_replaces_any_type_and_clears_the_expiry<B: Backend>() {
     let stage = Stage::<B>::start().await;
     stage.any().sadd("set", "a").await.unwrap();
     stage.any().hset("hash", "f", "v").await.unwrap();
@@ -49,14 +49,14 @@ async fn a_set_replaces_any_type_and_ends_an_expiry<B: Backend>() {
     assert!(matches!(stage.any().ttl("other").await, Ok(Ttl::Remaining(_))));
 }
 
-async fn set_nx_sets_only_what_is_missing<B: Backend>() {
+async fn set_nx_sets_only_a_missing_key<B: Backend>() {
     let stage = Stage::<B>::start().await;
     assert_eq!(stage.any().set_nx("k", "first").await, Ok(true));
     assert_eq!(stage.any().set_nx("k", "second").await, Ok(false));
     assert_eq!(stage.any().set_nx_ex("k", "third", 100).await, Ok(false));
     assert_eq!((stage.any().get("k").await, stage.any().ttl("k").await), (Ok(some("first")), Ok(Ttl::Never)));
     stage.any().sadd("set", "a").await.unwrap();
-    assert_eq!(stage.any().set_nx("set", "v").await, Ok(false), "any type is there");
+    assert_eq!(stage.any().set_nx("set", "v").await, Ok(false), "a key of any type exists");
     stage.any().del("k").await.unwrap();
     assert_eq!(stage.any().set_nx_ex("k", "", 100).await, Ok(true));
     assert_eq!(stage.any().get("k").await, Ok(some("")));
@@ -68,7 +68,7 @@ async fn set_nx_sets_only_what_is_missing<B: Backend>() {
     assert_eq!(stage.any().exists("never").await, Ok(0));
 }
 
-async fn getset_answers_what_was_there<B: Backend>() {
+async fn getset_returns_the_previous_value<B: Backend>() {
     let stage = Stage::<B>::start().await;
     assert_eq!(stage.any().getset("k", "first").await, Ok(None));
     assert_eq!(stage.any().getset("k", b"\0\xff").await, Ok(some("first")));
@@ -77,10 +77,10 @@ async fn getset_answers_what_was_there<B: Backend>() {
     stage.any().incr("k").await.unwrap();
     stage.any().expire("k", 100).await.unwrap();
     assert_eq!(stage.any().getset("k", "last").await, Ok(some("5")));
-    assert_eq!(stage.any().ttl("k").await, Ok(Ttl::Never), "as any SET it ends an expiry");
+    assert_eq!(stage.any().ttl("k").await, Ok(Ttl::Never), "like SET, it clears the expiry");
 }
 
-async fn compare_and_set_sets_and_removes_only_what_is_as_expected<B: Backend>() {
+async fn compare_and_set_writes_or_deletes_only_on_a_match<B: Backend>() {
     let stage = Stage::<B>::start().await;
     assert_eq!(stage.any().compare_and_set("k", None, None).await, Ok(true), "missing as expected");
     assert_eq!(stage.any().compare_and_set("k", Some(b""), Some(b"v")).await, Ok(false), "empty is not missing");
@@ -92,13 +92,13 @@ async fn compare_and_set_sets_and_removes_only_what_is_as_expected<B: Backend>()
     assert_eq!(stage.any().compare_and_set("k", Some(b"\xff\0"), None).await, Ok(true));
     assert_eq!(stage.any().exists("k").await, Ok(0));
     stage.any().incrby("n", 7).await.unwrap();
-    assert_eq!(stage.any().compare_and_set("n", Some(b"7"), Some(b"8")).await, Ok(true), "a counter is its number");
+    assert_eq!(stage.any().compare_and_set("n", Some(b"7"), Some(b"8")).await, Ok(true), "counters compare by value");
     stage.any().expire("n", 100).await.unwrap();
     assert_eq!(stage.any().compare_and_set("n", Some(b"8"), Some(b"8")).await, Ok(true));
     assert_eq!(stage.any().ttl("n").await, Ok(Ttl::Never));
 }
 
-async fn a_lock_is_kept_by_who_holds_it<B: Backend>() {
+async fn only_the_holder_can_renew_a_lock<B: Backend>() {
     let stage = Stage::<B>::start().await;
     assert_eq!(stage.any().compare_and_set_ex("lock", None, "me", 100).await, Ok(true));
     assert_eq!(stage.any().compare_and_set_ex("lock", None, "you", 100).await, Ok(false));
@@ -113,7 +113,7 @@ async fn a_lock_is_kept_by_who_holds_it<B: Backend>() {
     assert_eq!(stage.any().get("lock").await, Ok(some("me")));
 }
 
-async fn of_all_who_want_a_lock_at_once_one_gets_it<B: Backend>() {
+async fn exactly_one_concurrent_caller_acquires_a_lock<B: Backend>() {
     let stage = Stage::<B>::start().await;
     for round in 0..10 {
         let wanting = (0..6).map(|who| {

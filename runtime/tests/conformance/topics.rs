@@ -10,11 +10,11 @@ use crate::stage::{Stage, next};
 cases![
     a_message_reaches_every_subscription_once_and_in_order,
     patterns_are_globs,
-    a_subscription_ends_when_it_is_dropped_or_ended,
+    a_subscription_ends_on_drop_or_unsubscribe,
     channels_are_topics_with_subscribers_in_byte_order,
-    topics_and_messages_are_any_bytes,
-    a_slow_subscriber_is_told_how_much_it_missed,
-    the_topics_of_nodes_among_themselves_are_refused,
+    topics_and_messages_are_binary_safe,
+    a_slow_subscriber_gets_a_gap_with_the_missed_count,
+    reserved_topics_are_refused,
 ];
 
 fn message(topic: &[u8], pattern: Option<&[u8]>, payload: &[u8]) -> Event {
@@ -25,7 +25,7 @@ fn message(topic: &[u8], pattern: Option<&[u8]>, payload: &[u8]) -> Event {
 async fn a_message_reaches_every_subscription_once_and_in_order<B: Backend>() {
     let stage = Stage::<B>::start().await;
     assert_eq!(stage.any().publish("chat", "to nobody").await, Ok(0));
-    // On one node, so that what `publish` counts is known.
+    // All subscriptions are on one node, so that the result of `publish` is predictable.
     let (here, there) = (stage.any(), stage.any());
     let mut exact = [here.subscribe("chat").await.unwrap(), here.subscribe("chat").await.unwrap()];
     let mut matching = here.psubscribe("c*").await.unwrap();
@@ -45,7 +45,7 @@ async fn a_message_reaches_every_subscription_once_and_in_order<B: Backend>() {
         }
         assert_eq!(next(&mut matching).await, Some(message(b"chat", Some(b"c*"), payload.as_bytes())));
     }
-    assert_eq!(next(&mut other).await, Some(message(b"other", None, b"last")), "of one topic only its own");
+    assert_eq!(next(&mut other).await, Some(message(b"other", None, b"last")), "only its own topic");
 }
 
 async fn patterns_are_globs<B: Backend>() {
@@ -66,30 +66,30 @@ async fn patterns_are_globs<B: Backend>() {
     assert_eq!(
         next(&mut all).await,
         Some(message(b"t", Some(b"*"), b"t")),
-        "a star does not stand for the empty topic"
+        "a star does not match the empty topic"
     );
 }
 
-async fn a_subscription_ends_when_it_is_dropped_or_ended<B: Backend>() {
+async fn a_subscription_ends_on_drop_or_unsubscribe<B: Backend>() {
     let stage = Stage::<B>::start().await;
     let presence = stage.any();
     let nobody = async |node: &B::Presence| node.channels(None).await.unwrap().is_empty();
     assert_eq!(presence.unsubscribe("t").await, Ok(0));
     let dropped = presence.subscribe("t").await.unwrap();
     drop(dropped);
-    stage.everywhere("it is forgotten", nobody).await;
+    stage.everywhere("the topic is removed", nobody).await;
     let mut ended = [presence.subscribe("t").await.unwrap(), presence.subscribe("t").await.unwrap()];
     let session = presence.session();
     let mut of_session = session.subscribe("t").await.unwrap();
-    assert_eq!(presence.unsubscribe("t").await, Ok(2), "those of this handle");
+    assert_eq!(presence.unsubscribe("t").await, Ok(2), "only this handle's subscriptions");
     for ended in &mut ended {
         assert_eq!(next(ended).await, None);
     }
     stage.any().publish("t", "to the session").await.unwrap();
     assert_eq!(next(&mut of_session).await, Some(message(b"t", None, b"to the session")));
     drop(session);
-    assert_eq!(next(&mut of_session).await, None, "it leaves with its session");
-    stage.everywhere("it is forgotten", nobody).await;
+    assert_eq!(next(&mut of_session).await, None, "it ends with its session");
+    stage.everywhere("the topic is removed", nobody).await;
     assert_eq!(stage.any().publish("t", "to nobody").await, Ok(0));
 }
 
@@ -106,11 +106,11 @@ async fn channels_are_topics_with_subscribers_in_byte_order<B: Backend>() {
     assert_eq!(stage.any().channels(Some("*oo*")).await.unwrap(), all[1..4]);
     assert_eq!(stage.any().channels(Some("room:[^1]")).await.unwrap(), ["room:2"]);
     assert_eq!(stage.any().channels(Some("")).await.unwrap(), [""]);
-    assert_eq!(stage.any().channels(Some("*")).await.unwrap(), all[1..], "a star does not stand for the empty topic");
+    assert_eq!(stage.any().channels(Some("*")).await.unwrap(), all[1..], "a star does not match the empty topic");
     assert_eq!(stage.any().channels(Some("nothing*")).await, Ok(vec![]));
 }
 
-async fn topics_and_messages_are_any_bytes<B: Backend>() {
+async fn topics_and_messages_are_binary_safe<B: Backend>() {
     let stage = Stage::<B>::start().await;
     for name in [&b""[..], b"\0\xff", b"a b\r\n"] {
         let mut heard = stage.any().subscribe(name).await.unwrap();
@@ -119,7 +119,7 @@ async fn topics_and_messages_are_any_bytes<B: Backend>() {
     }
 }
 
-async fn a_slow_subscriber_is_told_how_much_it_missed<B: Backend>() {
+async fn a_slow_subscriber_gets_a_gap_with_the_missed_count<B: Backend>() {
     let mut limits = Limits::default();
     limits.subscriber_queue = 2;
     let stage = Stage::<B>::with(limits).await;
@@ -138,12 +138,12 @@ async fn a_slow_subscriber_is_told_how_much_it_missed<B: Backend>() {
     }
 }
 
-async fn the_topics_of_nodes_among_themselves_are_refused<B: Backend>() {
+async fn reserved_topics_are_refused<B: Backend>() {
     let stage = Stage::<B>::start().await;
     let topic = "\0headcount:ask:size";
     assert_eq!(stage.any().publish(topic, "m").await, Err(Error::ReservedTopic));
     assert_eq!(stage.any().subscribe(topic).await.unwrap_err(), Error::ReservedTopic);
     assert_eq!(stage.any().psubscribe(topic).await.unwrap_err(), Error::ReservedTopic);
     assert_eq!(stage.any().channels(Some(topic)).await, Err(Error::ReservedTopic));
-    assert_eq!(stage.any().publish("\0headcount", "m").await, Ok(0), "all others are a user's");
+    assert_eq!(stage.any().publish("\0headcount", "m").await, Ok(0), "other topics are not reserved");
 }

@@ -1,4 +1,4 @@
-//! Commands on keys of another type than theirs.
+//! Commands on keys of the wrong type.
 
 use headcount::{Error, Presence, Type};
 
@@ -15,7 +15,7 @@ cases![
 const ALL: [(&str, Type); 4] =
     [("string", Type::String), ("set", Type::Set), ("hash", Type::Hash), ("list", Type::List)];
 
-/// A stage with a key of each type.
+/// A fixture with one key of each type.
 async fn furnished<B: Backend>() -> Stage<B> {
     let stage = Stage::<B>::start().await;
     stage.any().set("string", "1").await.unwrap();
@@ -32,7 +32,7 @@ async fn is_as_it_was<B: Backend>(stage: &Stage<B>) {
     assert_eq!(stage.any().lrange("list", 0, -1).await.unwrap(), ["1"]);
 }
 
-/// Asks that a command on the key of each other type is refused, with both types named.
+/// Asserts that each command fails on a key of every other type, with an error that names both types.
 macro_rules! refused {
     ($stage:ident, $needed:expr, $key:ident, $($command:ident($($arg:expr),*)),+ $(,)?) => {
         for ($key, found) in ALL.into_iter().filter(|(_, found)| *found != $needed) {

@@ -1,4 +1,4 @@
-//! Commands as words, as the console and other doors have them: the same replies over every backend.
+//! Commands parsed from argument lists, as the console sends them: the replies are the same on every backend.
 
 use bytes::Bytes;
 use headcount::{Command, Error, Reply};
@@ -6,7 +6,7 @@ use headcount::{Command, Error, Reply};
 use crate::backend::Backend;
 use crate::stage::Stage;
 
-cases![words_answer_in_the_shapes_of_redis, what_makes_no_command_is_refused];
+cases![parsed_commands_return_redis_reply_types, invalid_commands_are_refused];
 
 fn words(line: &str) -> Vec<Bytes> {
     line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect()
@@ -20,7 +20,7 @@ fn array<const N: usize>(texts: [&'static str; N]) -> Reply {
     Reply::Array(texts.map(Bytes::from).to_vec().into())
 }
 
-async fn words_answer_in_the_shapes_of_redis<B: Backend>() {
+async fn parsed_commands_return_redis_reply_types<B: Backend>() {
     let stage = Stage::<B>::start().await;
     for (line, reply) in [
         ("SET k v", Reply::Ok),
@@ -73,7 +73,7 @@ async fn words_answer_in_the_shapes_of_redis<B: Backend>() {
     }
 }
 
-async fn what_makes_no_command_is_refused<B: Backend>() {
+async fn invalid_commands_are_refused<B: Backend>() {
     let stage = Stage::<B>::start().await;
     let arity = |command: &str| Error::WrongArity { command: command.into() };
     for (line, error) in [

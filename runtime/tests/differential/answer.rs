@@ -1,4 +1,4 @@
-//! What a command answered, in a form that both sides share.
+//! A command's reply, normalised so that headcount's and Redis' can be compared.
 
 use std::fmt;
 
@@ -67,7 +67,7 @@ impl Answer {
         }
     }
 
-    /// Sorts what has no order.
+    /// Sorts replies whose order is unspecified.
     fn values(step: &Step, mut values: Vec<Vec<u8>>) -> Self {
         match step.name().as_str() {
             "SMEMBERS" | "SINTER" | "PUBSUB" => values.sort(),
@@ -81,7 +81,7 @@ impl Answer {
         Self::Values(values)
     }
 
-    /// The kind of an error: its text, without what only explains it.
+    /// Reduces an error to its kind by dropping the explanatory text.
     pub(crate) fn refused(text: &str) -> Self {
         const EXPLAINED: [&str; 4] = ["WRONGTYPE", "ERR invalid expire time", "ERR timeout is", "ERR unknown command"];
         let kind = match text {

@@ -1,12 +1,12 @@
-//! Where the two differ on purpose: the table of `docs/redis.md`, line by line, played on both.
+//! Intentional differences from Redis: each row of the table in `docs/redis.md` is run on both.
 
 use crate::answer::Answer;
 use crate::local::Local;
 use crate::over_there::Redis;
 use crate::sequence::Step;
 
-/// Whether two answers to the last of these steps differ as told: what was counted, of which the first line below is
-/// about, may be beyond 64 bits.
+/// Whether the two replies to the last step differ as the first row below documents: the sum of the increments may
+/// exceed 64 bits.
 pub(crate) fn is_told(steps: &[&Step], ours: &Answer, theirs: &Answer) -> bool {
     let is_overflow = matches!(ours, Answer::Refused(kind) if kind.ends_with("would overflow"));
     let counted =
@@ -15,11 +15,11 @@ pub(crate) fn is_told(steps: &[&Step], ours: &Answer, theirs: &Answer) -> bool {
 }
 
 struct Difference {
-    /// As it is told.
+    /// The text in the manual.
     command: &'static str,
     here: &'static str,
     there: &'static str,
-    /// What is played, and what the last of it answers here and in Redis.
+    /// The commands to run, and the last one's reply in headcount and in Redis.
     cases: &'static [(&'static [&'static str], &'static str, &'static str)],
 }
 
@@ -71,7 +71,7 @@ const DIFFERENCES: [Difference; 4] = [
 ];
 
 #[test]
-fn each_difference_is_as_it_is_told() {
+fn each_difference_behaves_as_documented() {
     let redis = Redis::start();
     for (steps, here, there) in DIFFERENCES.iter().flat_map(|difference| difference.cases) {
         let steps: Vec<Step> = steps.iter().copied().map(Step::command).collect();
@@ -88,7 +88,7 @@ fn each_difference_is_as_it_is_told() {
 }
 
 #[test]
-fn the_manual_tells_users_of_each() {
+fn the_manual_lists_every_difference() {
     let page = include_str!("../../../docs/redis.md");
     let (_, table) =
         page.split_once("| case | API and console | Redis |\n|---|---|---|\n").expect("the page has the table");

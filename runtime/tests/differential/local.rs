@@ -1,4 +1,4 @@
-//! This side: a `LocalPresence` under a clock that the sequence sets, on a runtime whose timers wait for nobody.
+//! The headcount side: a `LocalPresence` with a manual clock, on a runtime whose timers fire without waiting.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

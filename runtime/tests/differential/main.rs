@@ -1,11 +1,11 @@
-//! What a real Redis answers, `LocalPresence` answers too: the same random commands to both, reply by reply.
+//! Differential tests: the same random commands run on a real Redis and on `LocalPresence`, and every reply is
+//! compared.
 //!
-//! A sequence that ends in different replies is shrunk to the shortest that does, and told with its seed.
-//! `PROPTEST_CASES` says how many sequences are played (2,000 by default). Time is a step of a sequence and passes on
-//! both sides at once, however long the test takes: here a clock is set, there all deadlines are moved. Where the two
-//! differ on purpose stands in `differences`, and nowhere else.
+//! A failing sequence is shrunk to a minimal one and reported with its seed. `PROPTEST_CASES` sets the number of
+//! sequences (default 2,000). Advancing time is a step of a sequence, independent of real time: it sets headcount's
+//! clock and shifts all expiry times in Redis. Intentional differences are listed only in `differences`.
 
-#![allow(clippy::unwrap_used)] // All of this is a test, what helps there too.
+#![allow(clippy::unwrap_used)] // The helpers are test code too.
 
 mod answer;
 mod differences;
@@ -17,7 +17,7 @@ mod patterns;
 #[path = "../../../cluster/tests/ports/mod.rs"]
 mod ports;
 mod sequence;
-#[allow(dead_code)] // the tests of presence over a Redis use more of it
+#[allow(dead_code)] // the Redis backend's tests use more of it
 #[path = "../redis/server.rs"]
 mod server;
 
@@ -28,7 +28,7 @@ use crate::local::Local;
 use crate::over_there::Redis;
 use crate::sequence::{Sequence, Step, sequences};
 
-/// A runner of so many cases, unless the environment says how many.
+/// A runner for `cases` cases, unless `PROPTEST_CASES` overrides the number.
 fn runner(cases: u32) -> TestRunner {
     let mut config = Config::default();
     if std::env::var_os("PROPTEST_CASES").is_none() {
@@ -40,7 +40,7 @@ fn runner(cases: u32) -> TestRunner {
 }
 
 #[test]
-fn local_presence_answers_what_redis_answers() {
+fn local_presence_replies_like_redis() {
     let redis = Redis::start();
     let outcome = runner(2_000).run(&sequences(), |sequence: Sequence| {
         let mut here = Local::new();
@@ -50,7 +50,7 @@ fn local_presence_answers_what_redis_answers() {
             let step = steps[n];
             let ours = here.play(step);
             if is_told(&steps[..=n], &ours, &theirs) {
-                return Ok(()); // From here on the two hold different things.
+                return Ok(()); // The two states have diverged.
             }
             if ours != theirs {
                 return Err(TestCaseError::fail(format!("{step}\nhere:     {ours}\nin Redis: {theirs}")));

@@ -1,10 +1,9 @@
-//! The other side: a real Redis, on a plain connection, in its own words.
+//! The reference side: a real Redis on a plain connection.
 //!
-//! Time passes there by moving all deadlines. What passes in truth while a sequence is played adds to that, and is far
-//! less than the half second by which it would show; when it is not, because the machine stood still, the sequence is
-//! played again.
+//! Time is advanced by shifting all expiry times. The real time that a sequence takes adds to that, but is normally far
+//! below the half second that would change a reply. If the machine stalls for longer, the sequence is rerun.
 
-#![allow(clippy::disallowed_methods)] // how long it really takes is what matters here
+#![allow(clippy::disallowed_methods)] // real elapsed time matters here
 
 use std::cell::RefCell;
 use std::io::{BufReader, Write};
@@ -17,10 +16,10 @@ use crate::answer::Answer;
 use crate::sequence::Step;
 use crate::server::Server;
 
-/// What a deadline may be late by without being told differently.
+/// The longest that a sequence may take without changing a reported TTL.
 const LATE: Duration = Duration::from_millis(400);
 
-/// Moves all deadlines nearer.
+/// A script that shortens every TTL.
 const PASS: &str = "for _, key in ipairs(redis.call('KEYS', '*')) do
     local left = redis.call('PTTL', key)
     if left >= 0 then redis.call('PEXPIRE', key, left - ARGV[1]) end
@@ -37,7 +36,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Sends commands at once, and gives their replies.
+    /// Pipelines the commands and returns their replies.
     pub(crate) fn ask(&self, commands: &[Vec<Vec<u8>>]) -> Vec<Value> {
         let packed = commands.iter().flat_map(|words| {
             let (name, args) = words.split_first().expect("a command has a name");
@@ -55,7 +54,7 @@ impl Connection {
 impl Redis {
     pub(crate) fn start() -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        // So often does it look whether a blocked pop is over.
+        // How often Redis checks blocked pops for timeouts.
         let server = runtime.block_on(Server::start_with(&["--hz", "500"]));
         Self { connection: connect(server.port), server }
     }
@@ -64,12 +63,12 @@ impl Redis {
         self.server.port
     }
 
-    /// A connection of its own.
+    /// Opens a new connection.
     pub(crate) fn connect(&self) -> Connection {
         connect(self.port())
     }
 
-    /// What it answers to each step, from an empty database on.
+    /// Runs the steps on an empty database and returns the reply to each.
     pub(crate) fn play<'a>(&self, steps: impl IntoIterator<Item = &'a Step>) -> Vec<Answer> {
         let steps: Vec<&Step> = steps.into_iter().collect();
         let flush = vec![b"FLUSHDB".to_vec()];

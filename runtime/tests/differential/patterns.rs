@@ -1,4 +1,4 @@
-//! Patterns of topics mean here what they mean in Redis, odd ones too.
+//! Topic patterns, including unusual ones, match the same topics as in Redis.
 
 use bytes::Bytes;
 use futures::FutureExt;
@@ -13,7 +13,7 @@ use crate::over_there::Redis;
 use crate::runner;
 use crate::sequence::Step;
 
-/// What topics and patterns are made of.
+/// The alphabets of topics and patterns.
 const BYTES: &[u8] = b"aab-]^\\*?[\xff";
 const PATTERN_BYTES: &[u8] = b"aabc-]^\\*?[";
 

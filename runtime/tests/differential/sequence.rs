@@ -1,5 +1,4 @@
-//! Sequences of commands: on few keys of all types, with short lives, values that are nearly numbers, and words that
-//! are missing.
+//! Random command sequences: few keys of all types, short TTLs, almost-numeric values and missing arguments.
 
 use std::fmt;
 
@@ -8,7 +7,7 @@ use proptest::option::weighted;
 use proptest::prelude::*;
 use proptest::sample::select;
 
-/// Commands in a sequence.
+/// The number of steps in a sequence.
 const LENGTH: usize = 50;
 
 const KEYS: [&[u8]; 4] = [b"a", b"b", b"c", b""];
@@ -19,11 +18,11 @@ const NO_NUMBERS: [&str; 9] = ["", "x", "+1", "01", " 1", "1.0", "-", "922337203
 const SECONDS: [&str; 8] = ["1", "2", "3", "100", "0", "-1", "9223372036854775807", "-9223372036854775808"];
 const TIMEOUTS: [&str; 6] = ["0.001", "0.002", "1e-3", "-1", "x", ""];
 
-/// One of a sequence.
+/// One step of a sequence.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
     Command(Vec<Bytes>),
-    /// Time passes.
+    /// Advances time.
     Pass {
         seconds: u64,
     },
@@ -38,7 +37,7 @@ impl Step {
         }
     }
 
-    /// By how much it counts, if it does.
+    /// The amount of an increment or decrement command.
     pub(crate) fn counts_by(&self) -> Option<i64> {
         let Self::Command(words) = self else { return None };
         let by = match self.name().as_str() {
@@ -68,7 +67,7 @@ impl fmt::Display for Step {
     }
 }
 
-/// Steps, of which shrinking takes out whichever are not needed; and what is asked at the end.
+/// Random steps, which shrinking may remove, followed by fixed reads of the final state.
 #[derive(Clone)]
 pub(crate) struct Sequence {
     drawn: Vec<Option<Step>>,
@@ -87,7 +86,7 @@ impl fmt::Debug for Sequence {
     }
 }
 
-/// All that there is to know of each key.
+/// Commands that read the complete state of every key.
 fn last() -> Vec<Step> {
     let about = |key: &&'static [u8]| {
         let key = Bytes::from_static(key);
@@ -100,14 +99,14 @@ fn last() -> Vec<Step> {
 }
 
 pub(crate) fn sequences() -> impl Strategy<Value = Sequence> {
-    // A step is all but certain, and none is what it shrinks to.
+    // A step is almost always `Some`, and shrinks to `None`.
     let drawn = prop::collection::vec(weighted(1.0 - f64::EPSILON, step()), LENGTH);
     drawn.prop_map(|drawn| Sequence { drawn, last: last() })
 }
 
 fn step() -> impl Strategy<Value = Step> {
     let pass = (1_u64..4).prop_map(|seconds| Step::Pass { seconds });
-    // Now and then words are missing at the end.
+    // Occasionally drops trailing arguments.
     let cut = (command(), 1_usize..3).prop_map(|(mut words, cut)| {
         words.truncate(words.len().saturating_sub(cut).max(1));
         words
@@ -162,7 +161,7 @@ macro_rules! words {
     };
 }
 
-/// One word or several.
+/// One argument or several.
 trait Words {
     fn into_words(self) -> Vec<Bytes>;
 }

@@ -1,4 +1,4 @@
-//! Writes that return only when others have them.
+//! Acknowledged writes, which return only after replication.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ async fn start(name: &str, seeds: &[&Node]) -> Node {
     node
 }
 
-/// Waits until a node has met so many others.
+/// Waits until a node knows this many peers.
 async fn meet(node: &Node, others: usize) {
     let met = async {
         while node.members().current().len() <= others {
@@ -43,7 +43,7 @@ async fn an_acknowledged_write_is_on_the_others_when_the_call_returns() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_that_nobody_confirms_in_time_is_kept_and_says_so() {
+async fn an_unconfirmed_write_is_kept_and_returns_an_error() {
     let a = start("a", &[]).await;
     let b = start("b", &[&a]).await;
     meet(&a, 1).await;

@@ -1,4 +1,4 @@
-//! Files in `data_dir` as operators leave them: copied, cut, damaged, removed, in use.
+//! Files in `data_dir` that were copied, truncated, corrupted or removed, or are in use.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +8,7 @@ use headcount::{DiskError, Node, NodeBuilder, NodeError, Presence as _, SaveErro
 
 const PATIENCE: Duration = Duration::from_mins(1);
 
-/// Written by node `a` of the cluster `headcount` in version 1, with every kind of record. Never write it anew.
+/// Written by node `a` of the cluster `headcount` in version 1, with every kind of record. Never regenerate it.
 const VERSION_1: &[u8] = include_bytes!("data-version-1");
 
 fn builder(name: &str, directory: &Path) -> NodeBuilder {
@@ -31,13 +31,13 @@ fn with_file(name: &str, file: &[u8]) -> tempfile::TempDir {
 async fn refusal(name: &str, cluster: &str, file: &[u8]) -> DiskError {
     let directory = with_file(name, file);
     let started = builder(name, directory.path()).cluster(cluster).start().await;
-    assert_eq!(fs::read(directory.path().join(name).join("data")).unwrap(), file, "the file is as it was");
+    assert_eq!(fs::read(directory.path().join(name).join("data")).unwrap(), file, "the file is unchanged");
     let Err(NodeError::Disk(error)) = started else { panic!("{started:?}") };
     error
 }
 
 #[tokio::test]
-async fn a_file_of_version_1_opens_whole() {
+async fn a_version_1_file_loads_completely() {
     let directory = with_file("a", VERSION_1);
     let node = ready(builder("a", directory.path())).await;
     let presence = node.presence();
@@ -64,7 +64,7 @@ async fn a_file_of_another_node_cluster_or_version_is_refused() {
 }
 
 #[tokio::test]
-async fn a_damaged_file_opens_when_it_is_cut_as_the_error_says_and_a_torn_tail_costs_the_tail() {
+async fn a_corrupt_file_opens_once_truncated_and_a_torn_tail_loses_only_the_tail() {
     let directory = tempfile::tempdir().unwrap();
     let node = ready(builder("a", directory.path())).await;
     for value in ["first", "second", "third"] {
@@ -87,7 +87,7 @@ async fn a_damaged_file_opens_when_it_is_cut_as_the_error_says_and_a_torn_tail_c
 }
 
 #[tokio::test]
-async fn a_folder_has_one_node_which_writes_a_removed_file_anew() {
+async fn a_directory_is_locked_by_one_node_which_recreates_a_removed_file() {
     let directory = tempfile::tempdir().unwrap();
     let node = ready(builder("a", directory.path())).await;
     node.presence().incr("k").await.unwrap();
@@ -101,7 +101,7 @@ async fn a_folder_has_one_node_which_writes_a_removed_file_anew() {
 }
 
 #[tokio::test]
-async fn a_node_without_a_disk_waits_for_the_disk_of_another() {
+async fn save_on_an_in_memory_node_waits_for_a_persistent_node() {
     let directory = tempfile::tempdir().unwrap();
     let keeper = ready(builder("a", directory.path())).await;
     let game = ready(Node::builder("game").listen("127.0.0.1:0").seeds([keeper.me().addr.to_string()])).await;
@@ -113,7 +113,7 @@ async fn a_node_without_a_disk_waits_for_the_disk_of_another() {
 }
 
 #[tokio::test]
-async fn a_data_dir_that_cannot_work_is_refused() {
+async fn an_unusable_data_dir_is_refused() {
     let file = tempfile::NamedTempFile::new().unwrap();
     for (name, directory) in [("a", Path::new("")), ("a", Path::new("~/data")), ("..", file.path()), ("a", file.path())]
     {

@@ -1,4 +1,4 @@
-//! Commands whose answer is unique in the cluster, on real nodes: in the calm, and when the home dies in the middle.
+//! Atomic commands on real nodes, without faults and when the home node crashes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -30,12 +30,12 @@ async fn three(requires: HomeRequires) -> [Node; 3] {
     [a, b, c]
 }
 
-/// Tries until the answer is another than "try again".
+/// Retries while the result is `TryAgain`, and panics on any other error.
 async fn persist<T, F: Future<Output = Result<T, Error>>>(call: impl FnMut() -> F) -> T {
     persist_or(call).await.unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// As [`persist`], where another error is an answer too.
+/// Retries while the result is `TryAgain`, and returns any other result.
 async fn persist_or<T, F: Future<Output = Result<T, Error>>>(mut call: impl FnMut() -> F) -> Result<T, Error> {
     let tried = async {
         loop {
@@ -45,11 +45,11 @@ async fn persist_or<T, F: Future<Output = Result<T, Error>>>(mut call: impl FnMu
             }
         }
     };
-    tokio::time::timeout(DEADLINE, tried).await.expect("an answer in time")
+    tokio::time::timeout(DEADLINE, tried).await.expect("a result in time")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_job_of_a_queue_is_taken_once_though_a_node_dies_while_all_take() {
+async fn each_job_is_popped_once_although_a_node_crashes() {
     const JOBS: usize = 3_000;
     let [a, b, c] = three(HomeRequires::Any).await;
     for job in 0..JOBS {
@@ -72,7 +72,7 @@ async fn each_job_of_a_queue_is_taken_once_though_a_node_dies_while_all_take() {
         .collect();
     let on_c = c.presence();
     for _ in 0..50 {
-        // Taken by a node that dies before it has done anything with it: nobody else gets it.
+        // A job popped by a node that then crashes is not delivered to another node.
         if let Ok(Some(job)) = on_c.lpop("jobs-9").await {
             a.presence().sadd("taken by c", job).await.unwrap();
         }
@@ -87,7 +87,7 @@ async fn each_job_of_a_queue_is_taken_once_though_a_node_dies_while_all_take() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ids_from_a_homed_counter_are_unique() {
+async fn ids_from_an_atomic_counter_are_unique() {
     let nodes = three(HomeRequires::Any).await;
     let drawn = nodes.iter().map(|node| {
         let ids = node.presence().homed();
@@ -107,7 +107,7 @@ async fn ids_from_a_homed_counter_are_unique() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_blocked_pop_hears_of_a_push_elsewhere_and_outlives_its_home() {
+async fn a_blocked_pop_receives_a_remote_push_and_survives_its_home_node() {
     let [a, b, c] = three(HomeRequires::Any).await;
     let waiting: Vec<_> = (0..8)
         .map(|queue| {
@@ -127,7 +127,7 @@ async fn a_blocked_pop_hears_of_a_push_elsewhere_and_outlives_its_home() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_the_majority_that_is_required_a_lock_is_refused() {
+async fn a_lock_is_refused_without_the_required_majority() {
     let [a, b, c] = three(HomeRequires::Majority).await;
     let (on_a, on_b) = (a.presence(), b.presence());
     assert!(persist(|| on_a.set_nx_ex("lock", "a", 60)).await);
@@ -144,11 +144,11 @@ async fn without_the_majority_that_is_required_a_lock_is_refused() {
             a.presence().del("other").await.unwrap();
         }
     };
-    tokio::time::timeout(DEADLINE, refused).await.expect("it says so");
+    tokio::time::timeout(DEADLINE, refused).await.expect("the missing majority is reported");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_home_with_smaller_caps_refuses_by_name_and_in_its_words() {
+async fn a_refusal_by_a_home_with_lower_limits_names_the_node_and_the_limit() {
     let mut config = Config::default();
     "127.0.0.1:0".clone_into(&mut config.listen);
     config.limits.max_value_bytes = 4;
@@ -157,7 +157,7 @@ async fn a_home_with_smaller_caps_refuses_by_name_and_in_its_words() {
     let large = start("large", &[&small], HomeRequires::Any).await;
     let presence = large.presence();
     for n in 0.. {
-        // Of these keys some have their home on either node.
+        // Each node is the home of some of these keys.
         match persist_or(|| presence.set_nx(format!("lock-{n}"), "too large there")).await {
             Ok(set) => assert!(set),
             Err(Error::RefusedByHome { home, reason }) => {

@@ -1,4 +1,4 @@
-//! A cluster whose key is changed while it works.
+//! Rotation of the cluster key under load.
 
 use std::path::Path;
 use std::time::Duration;
@@ -9,13 +9,13 @@ const DEADLINE: Duration = Duration::from_mins(1);
 
 fn write(file: &Path, keys: &[&Key]) {
     let lines: Vec<String> = keys.iter().map(|key| key.to_base64()).collect();
-    // At once, so that no node reads half of it.
+    // Replaces the file atomically, so that no node reads a partial one.
     let other = file.with_extension("new");
     std::fs::write(&other, lines.join("\n")).unwrap();
     std::fs::rename(other, file).unwrap();
 }
 
-/// Waits until each node takes a client with this key, or none does.
+/// Waits until every node accepts, or every node refuses, a client with this key.
 async fn until_taken(nodes: &[Node], key: &Key, is_taken: bool) {
     for node in nodes {
         let settled = async {
@@ -25,12 +25,12 @@ async fn until_taken(nodes: &[Node], key: &Key, is_taken: bool) {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
-        tokio::time::timeout(DEADLINE, settled).await.expect("the node reads its keys again");
+        tokio::time::timeout(DEADLINE, settled).await.expect("the node reloads its keys");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_key_is_changed_under_load_and_no_message_is_lost() {
+async fn key_rotation_under_load_loses_no_message() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("keys");
     let (old, new) = (Key::generate(), Key::generate());
@@ -76,7 +76,7 @@ async fn a_key_is_changed_under_load_and_no_message_is_lost() {
     stop.send(true).unwrap();
     let published = publishing.await.unwrap();
     nodes[0].presence().publish("ticks", "end").await.unwrap();
-    let heard = tokio::time::timeout(DEADLINE, hearing).await.expect("all is heard").unwrap();
+    let heard = tokio::time::timeout(DEADLINE, hearing).await.expect("all messages arrive").unwrap();
     assert_eq!(heard, published);
     assert_eq!(nodes[0].members().current().len(), 5);
 }

@@ -1,4 +1,4 @@
-//! A node that takes in a snapshot shares its thread with gossip, links and probes.
+//! A node that is loading a snapshot shares its thread with gossip, links and probes.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Messages, requests, replies and packets of the longest length, between nodes with a key and without, and from an
+//! Maximum-size messages, requests, replies and packets: between nodes with and without a cluster key, and from an
 //! emitter.
 
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A node that comes late to a large state: an exact copy, in chunks, while the others go on answering.
+//! A node that joins a large cluster state gets an exact copy in chunks, while the other nodes keep serving.
 
 use std::time::Duration;
 
@@ -23,11 +23,11 @@ async fn agree(nodes: &[&Node]) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(DEADLINE, agreed).await.expect("the nodes agree");
+    tokio::time::timeout(DEADLINE, agreed).await.expect("the digests converge");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_late_joiner_gets_an_exact_copy_of_200_000_rows_while_the_others_answer() {
+async fn a_late_joiner_gets_an_exact_copy_of_200_000_entries_while_peers_serve() {
     let a = start("a", &[]).await;
     a.ready().await.unwrap();
     let b = start("b", &[&a]).await;
@@ -51,7 +51,7 @@ async fn a_late_joiner_gets_an_exact_copy_of_200_000_rows_while_the_others_answe
                 ready = &mut ready => break ready,
                 () = tokio::time::sleep(Duration::from_millis(1)) => {}
             }
-            // Both that serve go on reading and writing, and see what they wrote.
+            // Both serving nodes keep reading and writing, and see their own writes.
             assert_eq!(on_a.incr("answered").await.unwrap(), i64::from(answered) + 1);
             assert_eq!(on_b.hget("rooms", "7").await.unwrap().as_deref(), Some(&b"{}"[..]));
             assert_eq!(on_b.scard("lobby-1").await.unwrap(), ROWS / 200);
@@ -64,7 +64,7 @@ async fn a_late_joiner_gets_an_exact_copy_of_200_000_rows_while_the_others_answe
     assert_eq!(
         c.presence().scard("lobby-1").await.unwrap(),
         ROWS / 200,
-        "what the cluster knew is there when it is ready"
+        "a ready node has the cluster's data"
     );
     assert_eq!(c.presence().hlen("rooms").await.unwrap(), ROWS / 2);
     agree(&[&a, &b, &c]).await;

@@ -1,6 +1,6 @@
-//! Real nodes on loopback, through the library. One program, because each costs seconds to build.
+//! Real nodes on loopback, through the library API. These tests share one binary because each takes seconds to build.
 
-#![allow(clippy::unwrap_used)] // all of this is a test
+#![allow(clippy::unwrap_used)] // The helpers are test code too.
 
 mod acknowledgement;
 mod files;

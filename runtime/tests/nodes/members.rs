@@ -1,4 +1,4 @@
-//! What a node says of the members of its cluster.
+//! Membership events.
 
 use std::time::Duration;
 
@@ -7,12 +7,12 @@ use headcount::{MemberState, Members, Node};
 const DEADLINE: Duration = Duration::from_mins(1);
 
 async fn next(members: &mut Members) -> Option<(String, MemberState)> {
-    let event = tokio::time::timeout(DEADLINE, members.recv()).await.expect("the members are heard of");
+    let event = tokio::time::timeout(DEADLINE, members.recv()).await.expect("a member event arrives");
     event.map(|event| (event.member.node.to_string(), event.state))
 }
 
 #[tokio::test]
-async fn members_are_heard_of_until_the_node_ends() {
+async fn membership_events_arrive_until_the_node_stops() {
     let a = Node::builder("a").listen("127.0.0.1:0").start().await.unwrap();
     let mut members = a.members();
     let b = Node::builder("b").listen("127.0.0.1:0").seeds([a.me().addr.to_string()]).start().await.unwrap();
@@ -22,5 +22,5 @@ async fn members_are_heard_of_until_the_node_ends() {
     let clone = a.clone();
     a.leave().await;
     assert_eq!(next(&mut members).await, None);
-    assert_eq!(next(&mut clone.members()).await, None, "the node has ended before");
+    assert_eq!(next(&mut clone.members()).await, None, "the node has already stopped");
 }

@@ -1,4 +1,4 @@
-//! Nodes that are gone as soon as they are there.
+//! Nodes that are dropped right after they start.
 
 use std::panic;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,7 +11,7 @@ static PANICS: AtomicUsize = AtomicUsize::new(0);
 
 /// An early `?` in a `main` drops a node right after its start. The node's thread must not panic then.
 #[tokio::test]
-async fn a_node_that_is_dropped_at_once_ends_quietly() {
+async fn a_node_dropped_right_after_starting_does_not_panic() {
     let before = panic::take_hook();
     panic::set_hook(Box::new(move |panicked| {
         PANICS.fetch_add(1, Ordering::Relaxed);

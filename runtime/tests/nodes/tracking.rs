@@ -1,4 +1,4 @@
-//! Who is present, and what changes, across two real nodes.
+//! Presence tracking and watches across two real nodes.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ async fn start(name: &str, seeds: &[&Node]) -> Node {
 }
 
 async fn next(room: &mut PresenceDiffs) -> Diff {
-    tokio::time::timeout(DEADLINE, room.recv()).await.expect("something happens").expect("the node runs")
+    tokio::time::timeout(DEADLINE, room.recv()).await.expect("an event arrives").expect("the node runs")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_is_tracked_on_a_node_that_crashes_leaves_on_the_others() {
+async fn users_tracked_on_a_crashed_node_leave_on_the_other_nodes() {
     let a = start("a", &[]).await;
     let b = start("b", &[&a]).await;
     let mut room = a.presence().watch_presences("room").await.unwrap();
@@ -35,14 +35,14 @@ async fn who_is_tracked_on_a_node_that_crashes_leaves_on_the_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_change_names_the_node_that_made_it_and_an_expiry_nobody() {
+async fn a_change_has_its_node_as_author_and_an_expiry_has_none() {
     let a = start("a", &[]).await;
     let b = start("b", &[&a]).await;
     let mut watch = a.presence().watch("k").await.unwrap();
     b.presence().setex("k", "v", 1).await.unwrap();
     let mut heard = Vec::new();
     while heard.len() < 3 {
-        let event = tokio::time::timeout(DEADLINE, watch.recv()).await.expect("something happens");
+        let event = tokio::time::timeout(DEADLINE, watch.recv()).await.expect("an event arrives");
         let Some(WatchEvent::Change(change)) = event else { panic!("{event:?}") };
         heard.push((change.kind, change.author.and_then(|author| author.node)));
     }

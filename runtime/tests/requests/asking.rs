@@ -1,4 +1,4 @@
-//! Requests that are replied to.
+//! Requests that get a reply.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ enum Order {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_typed_value_goes_there_and_another_comes_back() {
+async fn a_typed_request_gets_a_typed_reply() {
     let [a, b] = nodes(Limits::default()).await;
     let handler = async |asked: Asked<Order>| -> Result<(String, Order), String> {
         match asked.value {
@@ -35,7 +35,7 @@ async fn a_typed_value_goes_there_and_another_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bytes_are_passed_as_they_are() {
+async fn bytes_are_passed_unchanged() {
     let [a, b] = nodes(Limits::default()).await;
     let echo = async |asked: Asked<Bytes>| asked.value;
     let _serving = b.requests().serve_bytes("echo", echo).await.unwrap();
@@ -48,7 +48,7 @@ async fn bytes_are_passed_as_they_are() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_that_serve_a_name_are_known_at_once_and_reply() {
+async fn all_nodes_that_serve_a_name_are_known_immediately_and_reply() {
     let [a, b, c] = nodes(Limits::default()).await;
     let mut serving = Vec::new();
     for (node, size) in [(&a, 1_u32), (&c, 3)] {
@@ -71,7 +71,7 @@ async fn all_that_serve_a_name_are_known_at_once_and_reply() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_handler_and_the_asking_node_read_what_the_other_wrote_before() {
+async fn handler_and_caller_read_each_others_earlier_writes() {
     let [a, b] = nodes(Limits::default()).await;
     let there = b.presence();
     let handler = move |asked: Asked<String>| {
@@ -93,7 +93,7 @@ async fn a_handler_and_the_asking_node_read_what_the_other_wrote_before() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_handler_is_called_in_the_order_in_which_each_node_asked() {
+async fn a_handler_receives_each_nodes_requests_in_order() {
     let [a, b, c] = nodes(Limits::default()).await;
     let called: Arc<Mutex<BTreeMap<String, Vec<u32>>>> = Arc::default();
     let calls = Arc::clone(&called);
@@ -116,7 +116,7 @@ async fn a_handler_is_called_in_the_order_in_which_each_node_asked() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ten_thousand_requests_at_once_are_all_replied_to() {
+async fn ten_thousand_concurrent_requests_all_get_replies() {
     let [a, b] = nodes(Limits::default()).await;
     let double = async |asked: Asked<u64>| asked.value * 2;
     let _serving = b.requests().serve("double", double).await.unwrap();
@@ -136,7 +136,7 @@ async fn ten_thousand_requests_at_once_are_all_replied_to() {
 }
 
 #[tokio::test]
-async fn a_node_alone_asks_itself() {
+async fn a_single_node_can_call_itself() {
     let [node] = nodes(Limits::default()).await;
     let requests = node.requests();
     let double = async |asked: Asked<u64>| asked.value * 2;

@@ -1,4 +1,4 @@
-//! Each reason for which there is no reply at once, and whether the request may have been carried out.
+//! Each immediate request error, and whether the request may have been executed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::nodes::{LONG, all, name, nodes, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_cannot_be_asked_is_an_error_at_once_and_nothing_is_carried_out() {
+async fn a_request_to_an_unknown_node_or_name_fails_at_once_unexecuted() {
     let [a, b] = nodes(Limits::default()).await;
     let requests = a.requests().within(LONG);
     let _serving = b.requests().serve("served", async |_: Asked<()>| ()).await.unwrap();
@@ -33,14 +33,14 @@ async fn a_node_that_cannot_be_asked_is_an_error_at_once_and_nothing_is_carried_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_name_is_served_once_and_until_it_is_dropped() {
+async fn a_name_has_one_handler_per_node_until_it_is_dropped() {
     let [a, b] = nodes(Limits::default()).await;
     let served = async || b.requests().serve("name", async |_: Asked<()>| ()).await;
     let serving = served().await.unwrap();
     assert_eq!(served().await.unwrap_err(), ServeError::AlreadyServed { name: "name".into() });
     assert_eq!(a.requests().ask::<()>("n1", "name", &()).await, Ok(()));
     drop(serving);
-    until("a knows", || a.requests().nodes("name").is_empty()).await;
+    until("a sees the handler removed", || a.requests().nodes("name").is_empty()).await;
     let again = served().await.unwrap();
     assert_eq!(a.requests().ask::<()>("n1", "name", &()).await, Ok(()), "known when `serve` returned");
     drop(again);
@@ -51,12 +51,12 @@ async fn a_name_is_served_once_and_until_it_is_dropped() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_handler_that_panics_costs_only_its_own_request() {
+async fn a_panicking_handler_fails_only_its_own_request() {
     let [a, b] = nodes(Limits::default()).await;
     let before = |asked: Asked<u32>| {
-        assert_ne!(asked.value, 1, "as the test wants it, when called");
+        assert_ne!(asked.value, 1, "intentional panic in the call");
         async move {
-            assert_ne!(asked.value, 2, "as the test wants it, in its task");
+            assert_ne!(asked.value, 2, "intentional panic in the task");
             asked.value
         }
     };
@@ -70,7 +70,7 @@ async fn a_handler_that_panics_costs_only_its_own_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_too_large_is_refused_on_both_ways() {
+async fn oversized_requests_and_replies_are_refused() {
     let mut limits = Limits::default();
     limits.max_message_bytes = 1_000;
     let [a, b] = nodes(limits).await;
@@ -86,7 +86,7 @@ async fn what_is_too_large_is_refused_on_both_ways() {
     assert_eq!(ask(1_000).await, Err(reply));
 }
 
-/// A type that only a format which describes itself can hold.
+/// A type that only a self-describing format can encode.
 #[derive(Serialize)]
 struct Flat {
     #[serde(flatten)]
@@ -94,7 +94,7 @@ struct Flat {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_value_of_another_type_is_an_error_on_both_ways() {
+async fn a_type_mismatch_in_a_request_or_reply_is_an_error() {
     let [a, b] = nodes(Limits::default()).await;
     let _serving = b.requests().serve("length", async |asked: Asked<String>| asked.value.len()).await.unwrap();
     let refused = a.requests().ask::<usize>("n1", "length", &(1_u8, "x")).await.unwrap_err();
@@ -110,7 +110,7 @@ async fn a_value_of_another_type_is_an_error_on_both_ways() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn as_many_requests_are_open_and_handled_as_the_caps_allow() {
+async fn open_and_concurrently_handled_requests_are_limited() {
     let mut limits = Limits::default();
     (limits.max_open_requests, limits.max_handled_requests) = (4, 3);
     let [a, b] = nodes(limits).await;
@@ -127,12 +127,12 @@ async fn as_many_requests_are_open_and_handled_as_the_caps_allow() {
     let busy = RequestError::Busy { node: name("n1"), name: "slow".into(), limit: 3 };
     assert!(!busy.may_have_been_carried_out());
     assert_eq!(requests.ask::<()>("n1", "slow", &()).await, Err(busy));
-    assert_eq!(requests.ask::<()>("n1", "quick", &()).await, Ok(()), "a full name holds up no other");
+    assert_eq!(requests.ask::<()>("n1", "quick", &()).await, Ok(()), "a busy name blocks no other");
 
     let fourth = requests.ask_all::<()>("quick", &()).unwrap();
     let too_many = RequestError::TooManyOpen { limit: 4 };
     assert!(!too_many.may_have_been_carried_out());
-    // The fourth may have been replied to already; then there is room for one that is.
+    // The fourth request may already have its reply, which frees a slot, so send until one is refused.
     let mut more = Vec::new();
     let refused = loop {
         match requests.ask_all::<()>("slow", &()) {
@@ -148,11 +148,11 @@ async fn as_many_requests_are_open_and_handled_as_the_caps_allow() {
     for replies in three {
         assert_eq!(all(replies).await, [("n1".to_owned(), Ok(()))]);
     }
-    assert_eq!(requests.ask::<()>("n1", "slow", &()).await, Ok(()), "places are free again");
+    assert_eq!(requests.ask::<()>("n1", "slow", &()).await, Ok(()), "slots are free again");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_has_left_asks_and_serves_nothing() {
+async fn a_node_that_has_left_cannot_send_or_serve_requests() {
     let [a, b] = nodes(Limits::default()).await;
     let _serving = a.requests().serve("here", async |_: Asked<()>| std::future::pending::<()>().await).await.unwrap();
     let requests = a.requests().within(Duration::from_hours(1));
@@ -164,5 +164,5 @@ async fn a_node_that_has_left_asks_and_serves_nothing() {
     assert_eq!(requests.ask::<()>("n1", "x", &()).await, Err(RequestError::Closed));
     let refused = requests.serve("other", async |_: Asked<()>| ()).await.unwrap_err();
     assert_eq!(refused, ServeError::Closed);
-    until("b does not expect it", || b.requests().nodes("here").is_empty()).await;
+    until("b sees the handler removed", || b.requests().nodes("here").is_empty()).await;
 }

@@ -1,4 +1,4 @@
-//! Requests without a reply: the node ends, the deadline passes, or the request is given up.
+//! Requests without a reply: the node crashes, the deadline passes, or the request is cancelled.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::nodes::{LONG, all, name, nodes, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_dies_ends_the_wait_for_it_and_is_named() {
+async fn a_crashed_node_ends_the_wait_and_is_reported() {
     let [a, b, c] = nodes(Limits::default()).await;
     let asked = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&asked);
@@ -34,7 +34,7 @@ async fn a_node_that_dies_ends_the_wait_for_it_and_is_named() {
     assert_eq!(replies.recv().await, None);
     assert_eq!(replies.missing().collect::<Vec<_>>(), [&name("n2")]);
 
-    // Until it is held for dead it is expected and cannot be reached, after that it is not expected.
+    // Until the node is marked Down, it is expected but unreachable. After that it is no longer expected.
     let unreachable = RequestError::Unreachable { node: name("n2") };
     let next = all(a.requests().ask_all::<()>("size", &()).unwrap()).await;
     assert!(next[1..].is_empty() || next[1].1 == Err(unreachable), "{next:?}");
@@ -42,7 +42,7 @@ async fn a_node_that_dies_ends_the_wait_for_it_and_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn at_the_deadline_those_that_have_not_replied_are_named() {
+async fn nodes_that_have_not_replied_are_reported_at_the_deadline() {
     let [a, b, c] = nodes(Limits::default()).await;
     let pending = async |_: Asked<()>| std::future::pending::<()>().await;
     let _serving = [
@@ -59,14 +59,14 @@ async fn at_the_deadline_those_that_have_not_replied_are_named() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_whose_deadline_is_over_is_not_started_and_the_handler_knows_the_deadline() {
+async fn an_expired_request_is_not_started_and_handlers_see_the_deadline() {
     let [a, b] = nodes(Limits::default()).await;
     let called = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&called);
     let handler = move |asked: Asked<bool>| {
         count.fetch_add(1, Ordering::SeqCst);
         if asked.value {
-            // Holds up the calls of this name, which no handler should do, for longer than the next request lives.
+            // Blocks this name's calls (which no real handler should do) past the next request's deadline.
             std::thread::park_timeout(Duration::from_millis(300));
         }
         async move { asked.deadline.saturating_duration_since(Instant::now()).as_millis() as u64 }
@@ -80,11 +80,11 @@ async fn a_request_whose_deadline_is_over_is_not_started_and_the_handler_knows_t
     assert!(matches!(second, Err(RequestError::DeadlineOver { .. })), "{second:?}");
     first.recv().await.unwrap().1.unwrap();
     requests.ask::<u64>("n1", "left", &false).await.unwrap();
-    assert_eq!(called.load(Ordering::SeqCst), 3, "the second was never begun");
+    assert_eq!(called.load(Ordering::SeqCst), 3, "the second never started");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn giving_a_request_up_frees_its_place_and_the_handler_goes_on() {
+async fn cancelling_a_request_frees_its_slot_and_the_handler_continues() {
     let mut limits = Limits::default();
     limits.max_open_requests = 1;
     let [a, b] = nodes(limits).await;
@@ -107,5 +107,5 @@ async fn giving_a_request_up_frees_its_place_and_the_handler_goes_on() {
     }
     release.send_replace(true);
     until("all twenty have ended", || ended.load(Ordering::SeqCst) == 20).await;
-    assert_eq!(requests.ask::<()>("n1", "slow", &()).await, Ok(()), "late replies are no one else's");
+    assert_eq!(requests.ask::<()>("n1", "slow", &()).await, Ok(()), "late replies are discarded");
 }

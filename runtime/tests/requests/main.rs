@@ -1,12 +1,12 @@
 //! Requests between real nodes on loopback.
 //!
-//! - `asking`: values, order, causality, many at once
-//! - `errors`: each reason for which there is no reply
-//! - `losing`: nodes that end, deadlines, requests that are given up
-//! - `topics`: that users of topics see nothing of requests
-//! - `nodes`: what the others need
+//! - `asking`: values, ordering, causality and concurrency
+//! - `errors`: each immediate error
+//! - `losing`: crashed nodes, deadlines and cancellation
+//! - `topics`: requests are invisible to pub/sub
+//! - `nodes`: shared helpers
 
-// All of this is test code, its helpers too.
+// The helpers are test code too.
 #![allow(clippy::unwrap_used)]
 
 mod asking;

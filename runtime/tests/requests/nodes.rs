@@ -1,10 +1,10 @@
-//! Nodes on loopback that know each other, and waiting for a condition.
+//! Helpers: connected nodes on loopback, and waiting for a condition.
 
 use std::time::Duration;
 
 use headcount::{Config, Limits, MemberState, Node, NodeId, Replies, RequestError};
 
-/// A deadline that nothing should need.
+/// A timeout that only a failing test reaches.
 pub(crate) const LONG: Duration = Duration::from_mins(1);
 
 /// Waits until `holds`.
@@ -14,7 +14,7 @@ pub(crate) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    tokio::time::timeout(LONG, held).await.unwrap_or_else(|_| panic!("not in time: {what}"));
+    tokio::time::timeout(LONG, held).await.unwrap_or_else(|_| panic!("timed out waiting for: {what}"));
 }
 
 /// Nodes `n0`, `n1` and so on, each linked to all others.

@@ -1,4 +1,4 @@
-//! Users of topics see nothing of requests.
+//! Requests are invisible to pub/sub.
 
 use futures::FutureExt;
 use headcount::{Asked, Limits, Presence};
@@ -25,7 +25,7 @@ async fn patterns_and_channels_see_nothing_of_requests() {
         assert_eq!(node.presence().channels(None).await, Ok(vec![]));
         assert_eq!(node.presence().channels(Some("*")).await, Ok(vec![]));
     }
-    // In order behind all that the requests had sent.
+    // This message is ordered after everything that the requests sent.
     a.presence().publish("last", "m").await.unwrap();
     for subscription in &mut heard {
         let event = subscription.recv().await;

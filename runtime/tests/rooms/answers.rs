@@ -1,4 +1,4 @@
-//! What every node knows of the sockets of all, and how it hears of changes.
+//! Cluster-wide queries about sockets and rooms, and change events.
 
 use headcount::{Asked, Bytes, RoomChange};
 
@@ -7,13 +7,13 @@ use crate::clients::{client, eventually, next, servers};
 use crate::nodes::all;
 
 cases! {
-    any_node_answers_questions_about_all_sockets,
+    any_node_can_query_all_sockets,
     a_selection_joins_leaves_and_disconnects_on_all_nodes,
-    a_packet_reaches_those_that_the_same_server_has_just_put_into_a_room,
-    servers_hear_each_other_and_may_reply,
+    a_packet_reaches_sockets_that_its_sender_just_added_to_the_room,
+    server_side_emit_reaches_other_servers_and_collects_replies,
 }
 
-async fn any_node_answers_questions_about_all_sockets<B: Backend>() {
+async fn any_node_can_query_all_sockets<B: Backend>() {
     let (_nodes, rooms) = servers::<B>().await;
     let alice = client(&rooms, 0, "alice", &["red", "blue"]).await;
     let _bob = client(&rooms, 1, "bob", &["red"]).await;
@@ -32,7 +32,7 @@ async fn any_node_answers_questions_about_all_sockets<B: Backend>() {
     }
     alice.set_data("away").await.unwrap();
     alice.leave("blue").await.unwrap();
-    eventually("others hear of it", async || {
+    eventually("the change is replicated", async || {
         let sockets = rooms[2].to("alice").fetch_sockets().await.unwrap();
         sockets[0].data == "away" && sockets[0].rooms == ["red"] && rooms[2].all_rooms().await.unwrap() == ["red"]
     })
@@ -51,12 +51,12 @@ async fn a_selection_joins_leaves_and_disconnects_on_all_nodes<B: Backend>() {
     eventually("bob has left", async || rooms[2].sockets("blue").await.unwrap() == ["alice"]).await;
     rooms[2].to("blue").disconnect().await.unwrap();
     assert!(alice.recv().await.is_none());
-    eventually("she is nowhere", async || rooms[1].all().ids().await.unwrap() == ["bob"]).await;
-    assert!(alice.join("red").await.is_err(), "it says that it was disconnected");
+    eventually("alice is removed", async || rooms[1].all().ids().await.unwrap() == ["bob"]).await;
+    assert!(alice.join("red").await.is_err(), "a disconnected socket cannot join");
 }
 
-/// As a server does that makes a match of waiting players and tells them to start.
-async fn a_packet_reaches_those_that_the_same_server_has_just_put_into_a_room<B: Backend>() {
+/// This is how a server forms a match from waiting players and then notifies them.
+async fn a_packet_reaches_sockets_that_its_sender_just_added_to_the_room<B: Backend>() {
     let (_nodes, rooms) = servers::<B>().await;
     let mut players = [client(&rooms, 0, "alice", &[]).await, client(&rooms, 1, "bob", &[]).await];
     for n in 0..100 {
@@ -70,7 +70,7 @@ async fn a_packet_reaches_those_that_the_same_server_has_just_put_into_a_room<B:
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn changes_of_rooms_are_heard_on_every_node_beginning_with_what_is_there() {
+async fn room_changes_reach_every_node_starting_with_the_current_state() {
     let (_nodes, rooms) = servers::<Cluster>().await;
     let alice = client(&rooms, 0, "alice", &["red"]).await;
     let mut changes = rooms[2].changes().await.unwrap();
@@ -92,7 +92,7 @@ async fn changes_of_rooms_are_heard_on_every_node_beginning_with_what_is_there()
     }
 }
 
-async fn servers_hear_each_other_and_may_reply<B: Backend>() {
+async fn server_side_emit_reaches_other_servers_and_collects_replies<B: Backend>() {
     let (_nodes, rooms) = servers::<B>().await;
     let mut handling = Vec::new();
     for rooms in &rooms[1..] {

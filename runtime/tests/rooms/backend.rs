@@ -6,17 +6,17 @@ use crate::nodes::nodes;
 
 /// Nodes that are started for one case and stopped with it.
 pub(crate) trait Backend: Sized {
-    /// Whether a node's own answers know of a socket's end at once.
+    /// Whether a node's queries immediately reflect that one of its own sockets was dropped.
     const ENDS_AT_ONCE: bool;
 
     async fn start(limits: Limits) -> Self;
 
     async fn rooms(&self, node: usize, namespace: &str) -> Result<Rooms, RoomsError>;
 
-    /// Ends the last node as a crash does.
+    /// Crashes the last node.
     fn kill_last(&mut self);
 
-    /// Lets the last node leave in an orderly way.
+    /// Makes the last node leave gracefully.
     async fn let_last_leave(&mut self);
 }
 
@@ -65,7 +65,7 @@ mod over_redis {
             let (server, options) = Server::with_least_rights().await;
             let mut nodes = Vec::new();
             for index in 0..3 {
-                // A machine that is busy with other tests is no reason to fail.
+                // A long timeout, so that an overloaded test machine does not fail the test.
                 let options = options.clone().limits(limits.clone()).command_timeout(LONG);
                 nodes.push(Node::builder(format!("n{index}")).redis(options).start().await.unwrap());
             }

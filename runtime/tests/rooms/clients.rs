@@ -1,4 +1,4 @@
-//! Clients on several nodes, and what they have got.
+//! Helpers for connecting clients to several nodes and reading their packets.
 
 use std::time::Duration;
 
@@ -20,14 +20,14 @@ pub(crate) async fn servers<B: Backend>() -> (B, [Rooms; 3]) {
     (nodes, rooms)
 }
 
-/// Waits until an answer is yes.
+/// Waits until a condition holds.
 pub(crate) async fn eventually(what: &str, mut yes: impl AsyncFnMut() -> bool) {
     let held = async {
         while !yes().await {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    tokio::time::timeout(LONG, held).await.unwrap_or_else(|_| panic!("not in time: {what}"));
+    tokio::time::timeout(LONG, held).await.unwrap_or_else(|_| panic!("timed out waiting for: {what}"));
 }
 
 /// Connects a client and puts it into rooms, and waits until every node knows.
@@ -35,18 +35,18 @@ pub(crate) async fn client(all: &[Rooms], at: usize, id: &str, rooms: &[&str]) -
     let socket = all[at].connect(id, id.to_uppercase()).await.unwrap();
     socket.join(rooms).await.unwrap();
     for other in all {
-        eventually("every node knows of it", async || {
+        eventually("every node sees the socket", async || {
             other.to(id).ids().await.unwrap() == [id] && other.rooms_of(id).await.unwrap().len() == rooms.len()
         })
         .await;
         for room in rooms {
-            eventually("and of its rooms", async || other.sockets(*room).await.unwrap().contains(&id.to_owned())).await;
+            eventually("it has joined", async || other.sockets(*room).await.unwrap().contains(&id.to_owned())).await;
         }
     }
     socket
 }
 
-/// As [`next`], after what a broken link may have lost.
+/// Like [`next`], but skips the gaps that a broken link may cause.
 pub(crate) async fn next_packet(socket: &mut Socket) -> String {
     loop {
         let event = next(socket).await;
@@ -72,7 +72,7 @@ pub(crate) async fn next(socket: &mut Socket) -> String {
     }
 }
 
-/// Whether nothing has come. Only after something else has, that was sent later.
+/// Whether no event is pending. This is meaningful only after something that was sent later has arrived.
 pub(crate) fn is_quiet(socket: &mut Socket) -> bool {
     socket.recv().now_or_never().is_none()
 }

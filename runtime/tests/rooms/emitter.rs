@@ -1,4 +1,4 @@
-//! Packets from a process that is no node: which sockets get them, and what becomes of them when nodes die.
+//! The emitter, which sends packets from a process that is not a node: delivery, and failover when nodes stop.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -44,7 +44,7 @@ async fn its_packets_reach_the_sockets_of_all_nodes_once_and_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn it_has_the_selections_of_rooms_and_its_node_need_not_have_opened_the_namespace() {
+async fn it_supports_selections_even_if_its_node_has_not_opened_the_namespace() {
     let [closed, here, there] = &nodes(Limits::default()).await;
     let rooms = [here.rooms("/chat").await.unwrap(), there.rooms("chat").await.unwrap()];
     let mut alice = client(&rooms, 0, "alice", &["red"]).await;
@@ -70,7 +70,7 @@ async fn it_has_the_selections_of_rooms_and_its_node_need_not_have_opened_the_na
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_node_refuses_is_told_in_words_and_was_not_carried_out() {
+async fn a_refused_call_reports_the_reason_and_was_not_executed() {
     let [node] = &nodes(Limits::default()).await;
     let emitter = emitter([node]).await;
     let huge = |bytes| emitter.all().broadcast(vec![0; bytes]);
@@ -88,7 +88,7 @@ async fn what_a_node_refuses_is_told_in_words_and_was_not_carried_out() {
     emitter.all().broadcast("fine").await.unwrap();
 }
 
-/// A port where something else listens, which replies to whatever comes.
+/// Starts a server that is not a node and sends `reply` on every connection. Returns its address.
 async fn stranger(reply: Vec<u8>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -102,10 +102,10 @@ async fn stranger(reply: Vec<u8>) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_that_it_cannot_reach_is_an_error_that_says_why_at_each_address() {
+async fn a_failed_connection_reports_the_reason_for_each_address() {
     let [node] = nodes(Limits::default()).await;
     let http = stranger(b"HTTP/1.1 400 Bad Request\r\n\r\n".to_vec()).await;
-    // What a node of version 0.1.0 says to versions that it does not speak.
+    // The reply of a 0.1.0 node to protocol versions that it does not support.
     let versions = Versions { min: 1, max: 1 };
     let refused = Answer::Refused(Refusal::IncompatibleVersion { min: 1, max: 1 });
     let released = stranger(encode_as(versions, &refused)).await;
@@ -128,7 +128,7 @@ async fn a_cluster_that_it_cannot_reach_is_an_error_that_says_why_at_each_addres
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn when_its_node_is_killed_it_goes_on_at_another_and_says_what_may_be_lost() {
+async fn when_its_node_is_killed_it_fails_over_and_reports_possible_losses() {
     let (Cluster(nodes), rooms) = servers().await;
     let [killed, second, third] = nodes.try_into().unwrap();
     let mut sockets = [client(&rooms, 1, "a", &[]).await, client(&rooms, 2, "b", &[]).await];
@@ -147,7 +147,7 @@ async fn when_its_node_is_killed_it_goes_on_at_another_and_says_what_may_be_lost
         }
     }
     assert_eq!(emitter.node().as_deref(), Some("n1"));
-    assert!(uncertain.len() <= 50, "only what was under way: {uncertain:?}");
+    assert!(uncertain.len() <= 50, "only calls in flight: {uncertain:?}");
     emitter.all().broadcast("end").await.unwrap();
     for socket in &mut sockets {
         let mut got = Vec::new();
@@ -159,7 +159,7 @@ async fn when_its_node_is_killed_it_goes_on_at_another_and_says_what_may_be_lost
         }
         assert!(got.is_sorted_by(|a, b| a < b), "once and in order");
         let lost: BTreeSet<usize> = (0..1000).filter(|n| !got.contains(n)).collect();
-        assert!(lost.is_subset(&uncertain), "lost {lost:?}, told of {uncertain:?}");
+        assert!(lost.is_subset(&uncertain), "lost {lost:?}, reported {uncertain:?}");
     }
 }
 
@@ -189,19 +189,19 @@ async fn without_a_node_a_call_waits_until_its_deadline_and_was_not_sent() {
     let [node] = nodes(Limits::default()).await;
     let emitter = emitter([&node]).await;
     node.kill();
-    eventually("it has noticed", async || emitter.node().is_none() && !emitter.failed().is_empty()).await;
+    eventually("the loss is detected", async || emitter.node().is_none() && !emitter.failed().is_empty()).await;
     let error = emitter.within(Duration::from_millis(50)).all().broadcast("").await.unwrap_err();
     assert!(matches!(&error, ClientError::NotSent { tried, .. } if tried.len() == 1), "{error}");
     assert!(!error.may_have_been_carried_out());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_thousand_silent_clients_are_bounded_and_hinder_no_node() {
+async fn a_thousand_idle_clients_are_limited_and_do_not_block_joining_nodes() {
     let [node] = nodes(Limits::default()).await;
     let mut dialer = ClientDialer::new(World::real(), "headcount".into(), vec![address(&node)]);
     let mut silent = Vec::new();
     for _ in 0..MAX_CLIENTS {
-        silent.push(dialer.search().await.0.expect("there is a place"));
+        silent.push(dialer.search().await.0.expect("a slot is free"));
     }
     let mut speechless = Vec::new();
     for _ in MAX_CLIENTS..1000 {
@@ -220,15 +220,15 @@ async fn a_thousand_silent_clients_are_bounded_and_hinder_no_node() {
     })
     .await;
     silent.pop();
-    eventually("its place is free", async || dialer.search().await.0.is_some()).await;
+    eventually("its slot is free", async || dialer.search().await.0.is_some()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn garbage_after_the_handshake_is_counted_and_costs_others_nothing() {
+async fn garbage_after_the_handshake_is_counted_and_affects_no_other_client() {
     let [node] = nodes(Limits::default()).await;
     let emitter = emitter([&node]).await;
     let mut dialer = ClientDialer::new(World::real(), "headcount".into(), vec![address(&node)]);
-    // A frame that is none, and a request that is none.
+    // An invalid frame, and a valid frame with an invalid request.
     for garbage in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[3, 0, 0, 0, 2, 255, 255]] {
         let mut stream = dialer.search().await.0.unwrap().stream;
         stream.write_all(garbage).await.unwrap();

@@ -1,16 +1,16 @@
-//! What is left of sockets and nodes that have ended: nothing.
+//! Cleanup after sockets and nodes end.
 
 use crate::backend::Backend;
 use crate::clients::{client, eventually, next, next_packet, servers};
 
 cases! {
-    a_dropped_socket_is_in_no_room_anywhere_and_its_id_is_free,
-    a_killed_nodes_sockets_are_in_no_room_and_the_others_go_on,
+    a_dropped_socket_leaves_all_rooms_and_frees_its_id,
+    a_killed_nodes_sockets_leave_all_rooms_and_other_nodes_continue,
     a_node_that_leaves_ends_its_sockets,
-    one_namespace_does_not_disturb_another,
+    namespaces_are_independent,
 }
 
-async fn a_dropped_socket_is_in_no_room_anywhere_and_its_id_is_free<B: Backend>() {
+async fn a_dropped_socket_leaves_all_rooms_and_frees_its_id<B: Backend>() {
     let (_nodes, rooms) = servers::<B>().await;
     let alice = client(&rooms, 0, "alice", &["red", "blue"]).await;
     drop(alice);
@@ -27,7 +27,7 @@ async fn a_dropped_socket_is_in_no_room_anywhere_and_its_id_is_free<B: Backend>(
     let _again = client(&rooms, 1, "alice", &["red"]).await;
 }
 
-async fn a_killed_nodes_sockets_are_in_no_room_and_the_others_go_on<B: Backend>() {
+async fn a_killed_nodes_sockets_leave_all_rooms_and_other_nodes_continue<B: Backend>() {
     let (mut nodes, rooms) = servers::<B>().await;
     let mut alice = client(&rooms, 0, "alice", &["red"]).await;
     let _lost = client(&rooms, 2, "lost", &["red", "only there"]).await;
@@ -40,7 +40,7 @@ async fn a_killed_nodes_sockets_are_in_no_room_and_the_others_go_on<B: Backend>(
     }
     rooms[1].to("red").broadcast("still here").await.unwrap();
     assert_eq!(next_packet(&mut alice).await, "still here from a server");
-    eventually("it is no server any more", async || rooms[0].server_count() == 2).await;
+    eventually("the node is no longer counted", async || rooms[0].server_count() == 2).await;
 }
 
 async fn a_node_that_leaves_ends_its_sockets<B: Backend>() {
@@ -52,7 +52,7 @@ async fn a_node_that_leaves_ends_its_sockets<B: Backend>() {
     assert_eq!(next(&mut alice).await, "the end");
 }
 
-async fn one_namespace_does_not_disturb_another<B: Backend>() {
+async fn namespaces_are_independent<B: Backend>() {
     let (nodes, rooms) = servers::<B>().await;
     let chat = [nodes.rooms(0, "/chat").await.unwrap(), nodes.rooms(1, "/chat").await.unwrap()];
     let mut alice = client(&rooms, 0, "alice", &["red"]).await;

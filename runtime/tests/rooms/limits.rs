@@ -1,4 +1,4 @@
-//! Bad input, and ten times the usual.
+//! Invalid input, and very many sockets and rooms.
 
 use futures::StreamExt as _;
 use headcount::{ClientError, Emitter, Error, Limits, RoomsError, Socket};
@@ -7,12 +7,12 @@ use crate::backend::{Backend, Cluster};
 use crate::clients::{client, eventually, next, servers};
 
 cases! {
-    what_cannot_be_is_refused_and_costs_nothing_else,
-    a_list_without_rooms_chooses_nobody,
+    invalid_calls_are_refused_without_side_effects,
+    an_empty_room_list_selects_no_sockets,
     a_socket_may_join_ten_thousand_rooms_and_a_room_may_have_ten_thousand_sockets,
 }
 
-async fn what_cannot_be_is_refused_and_costs_nothing_else<B: Backend>() {
+async fn invalid_calls_are_refused_without_side_effects<B: Backend>() {
     let (nodes, rooms) = servers::<B>().await;
     let mut alice = client(&rooms, 0, "alice", &["red"]).await;
     for rooms in &rooms[..2] {
@@ -50,7 +50,7 @@ async fn a_join_that_fails_joins_nothing_on_any_node() {
     assert_eq!(rooms[0].sockets("green").await.unwrap(), ["alice"]);
 }
 
-async fn a_list_without_rooms_chooses_nobody<B: Backend>() {
+async fn an_empty_room_list_selects_no_sockets<B: Backend>() {
     let (_nodes, rooms) = servers::<B>().await;
     let _alice = client(&rooms, 0, "alice", &["red"]).await;
     for rooms in &rooms {
@@ -81,5 +81,5 @@ async fn a_socket_may_join_ten_thousand_rooms_and_a_room_may_have_ten_thousand_s
         assert_eq!(next(socket).await, "hello from a server");
     }
     drop((busy, crowd));
-    eventually("and nothing is left of it", async || there.all_rooms().await.unwrap().is_empty()).await;
+    eventually("all rooms are removed", async || there.all_rooms().await.unwrap().is_empty()).await;
 }

@@ -1,21 +1,20 @@
-//! Rooms on real nodes on loopback: which sockets get a packet, what every node knows of all sockets, and what becomes
-//! of them.
+//! Rooms on real nodes on loopback: packet delivery, cluster-wide queries and cleanup.
 //!
-//! Cases are written once and run in a cluster and over a Redis.
+//! Cases are written once and run on both the cluster and the Redis backend.
 //!
-//! - `packets`: who gets what, in which order
-//! - `answers`: sockets, rooms and their sizes, from any node; events
-//! - `emitter`: packets from a process that is no node
-//! - `endings`: sockets, nodes and clients that end
-//! - `limits`: bad input, and very much of it
+//! - `packets`: recipients and ordering
+//! - `answers`: queries about sockets and rooms from any node; change events
+//! - `emitter`: packets from a process that is not a node
+//! - `endings`: cleanup after sockets and nodes end
+//! - `limits`: invalid input, and very many sockets and rooms
 //! - `socketio`: the adapter for `socketioxide`
-//! - `stored`: what stands in a Redis
-//! - `clients`, `backend`: what the others need
+//! - `stored`: the data stored in Redis
+//! - `clients`, `backend`: shared helpers
 
-// All of this is test code, its helpers too.
+// The helpers are test code too.
 #![allow(clippy::unwrap_used)]
 
-/// Makes a test of each case in a cluster and over a Redis.
+/// Generates a test for each case on the cluster and on the Redis backend.
 macro_rules! cases {
     ($($case:ident),+ $(,)?) => {
         cases! { in_cluster, crate::backend::Cluster; $($case),+ }
@@ -46,7 +45,7 @@ mod packets;
 #[path = "../../../cluster/tests/ports/mod.rs"]
 mod ports;
 #[cfg(feature = "redis")]
-#[allow(dead_code)] // the tests of presence over a Redis use more of it
+#[allow(dead_code)] // the Redis backend's tests use more of it
 #[path = "../redis/server.rs"]
 mod server;
 #[cfg(feature = "socketioxide")]

@@ -8,14 +8,14 @@ use crate::backend::Backend;
 use crate::clients::{client, eventually, is_quiet, next, servers};
 
 cases! {
-    a_packet_reaches_the_chosen_sockets_of_all_nodes_once,
-    a_sender_does_not_get_its_own_packets_and_the_others_know_it,
-    packets_of_a_sender_come_in_their_order_and_after_what_it_joined,
-    a_slow_socket_loses_the_oldest_and_hears_how_many_and_volatile_packets_do_not_wait,
-    sockets_reply_to_a_packet_and_all_that_is_missing_is_known,
+    a_packet_reaches_the_selected_sockets_of_all_nodes_once,
+    a_packet_names_its_sender_and_is_not_delivered_to_it,
+    a_senders_packets_arrive_in_order_and_after_its_earlier_joins,
+    a_slow_socket_gets_a_gap_for_its_oldest_packets_and_skips_volatile_ones,
+    sockets_reply_to_a_packet_and_missing_nodes_are_reported,
 }
 
-async fn a_packet_reaches_the_chosen_sockets_of_all_nodes_once<B: Backend>() {
+async fn a_packet_reaches_the_selected_sockets_of_all_nodes_once<B: Backend>() {
     let (_nodes, rooms) = servers::<B>().await;
     let mut sockets = [
         client(&rooms, 0, "a", &["red"]).await,
@@ -56,7 +56,7 @@ async fn a_packet_reaches_the_chosen_sockets_of_all_nodes_once<B: Backend>() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn packets_reach_a_node_whose_name_is_cut_on_the_wire() {
+async fn packets_reach_a_node_whose_name_is_shortened_on_the_wire() {
     let start = async |name: &str, seeds: Vec<String>| {
         Node::builder(name).listen("127.0.0.1:0").seeds(seeds).start().await.unwrap()
     };
@@ -69,7 +69,7 @@ async fn packets_reach_a_node_whose_name_is_cut_on_the_wire() {
     assert_eq!(next(&mut alice).await, "hello from a server");
 }
 
-async fn a_sender_does_not_get_its_own_packets_and_the_others_know_it<B: Backend>() {
+async fn a_packet_names_its_sender_and_is_not_delivered_to_it<B: Backend>() {
     let (_nodes, rooms) = servers::<B>().await;
     let mut alice = client(&rooms, 0, "alice", &["game"]).await;
     let mut bob = client(&rooms, 1, "bob", &["game"]).await;
@@ -80,7 +80,7 @@ async fn a_sender_does_not_get_its_own_packets_and_the_others_know_it<B: Backend
     assert_eq!(next(&mut alice).await, "three from bob", "and none of her own before");
 }
 
-async fn packets_of_a_sender_come_in_their_order_and_after_what_it_joined<B: Backend>() {
+async fn a_senders_packets_arrive_in_order_and_after_its_earlier_joins<B: Backend>() {
     let (_nodes, rooms) = servers::<B>().await;
     let mut bob = client(&rooms, 2, "bob", &["game"]).await;
     let alice = client(&rooms, 0, "alice", &[]).await;
@@ -93,12 +93,12 @@ async fn packets_of_a_sender_come_in_their_order_and_after_what_it_joined<B: Bac
         assert_eq!(
             rooms[2].sockets(format!("room {n}")).await.unwrap(),
             ["alice"],
-            "what was written before it is there"
+            "the earlier join is visible"
         );
     }
 }
 
-async fn a_slow_socket_loses_the_oldest_and_hears_how_many_and_volatile_packets_do_not_wait<B: Backend>() {
+async fn a_slow_socket_gets_a_gap_for_its_oldest_packets_and_skips_volatile_ones<B: Backend>() {
     let queue = Limits::default().subscriber_queue;
     let (_nodes, rooms) = servers::<B>().await;
     let mut slow = client(&rooms, 0, "slow", &[]).await;
@@ -113,7 +113,7 @@ async fn a_slow_socket_loses_the_oldest_and_hears_how_many_and_volatile_packets_
     assert_eq!(next(&mut slow).await, "3 from a server");
 }
 
-async fn sockets_reply_to_a_packet_and_all_that_is_missing_is_known<B: Backend>() {
+async fn sockets_reply_to_a_packet_and_missing_nodes_are_reported<B: Backend>() {
     let (mut nodes, rooms) = servers::<B>().await;
     let mut sockets = [
         client(&rooms, 0, "a", &["game"]).await,

@@ -9,7 +9,7 @@ use socketioxide::SocketIo;
 use crate::nodes::{nodes, until};
 
 #[tokio::test]
-async fn acknowledgements_know_that_they_have_ended_right_after_the_last() {
+async fn the_ack_stream_terminates_right_after_the_last_ack() {
     let nodes = nodes::<2>(Limits::default()).await;
     let mut servers = Vec::new();
     for node in &nodes {
@@ -24,13 +24,13 @@ async fn acknowledgements_know_that_they_have_ended_right_after_the_last() {
         clients.push((say, hear));
     }
     until("the servers meet", || nodes.iter().all(|node| node.requests().nodes("socketio:/").len() == 2)).await;
-    // Once a client of the other server is the last, once this server's.
+    // The last ack comes from the other server's client in one round, and from this server's in the next.
     for (id, order) in [(1, [0, 1, 2]), (2, [2, 1, 0])] {
         let mut acks = servers[0].emit_with_ack::<_, usize>("asked", &()).await.unwrap();
         for client in order {
             assert!(!acks.is_terminated());
             let (say, hear) = &mut clients[client];
-            hear.recv().await.expect("the client is asked");
+            hear.recv().await.expect("the client gets the event");
             say.send(Packet::Message(format!("3{id}[{client}]").into())).await.unwrap();
             assert_eq!(acks.next().await.unwrap().1.unwrap(), client);
         }

@@ -1,4 +1,4 @@
-//! What stands in the Redis, as another program sees it, and what sockets hear when the connection to it was lost.
+//! The data that rooms store in Redis, as other programs see it, and socket events after a lost connection.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::clients::{client, eventually, next, servers};
 use crate::nodes::LONG;
 use crate::server::Server;
 
-/// All sets whose key begins so, with their members.
+/// All sets whose key starts with `prefix`, with their members.
 async fn sets(server: &Server, prefix: &str) -> BTreeMap<String, Vec<String>> {
     let keys: Vec<String> = redis::from_redis_value(server.other(&["KEYS", &format!("{prefix}*")]).await).unwrap();
     let mut sets = BTreeMap::new();
@@ -27,7 +27,7 @@ fn expected(sets: &[(&str, &[&str])]) -> BTreeMap<String, Vec<String>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_redis_has_the_sets_of_socket_io_redis_and_nothing_of_the_dead() {
+async fn redis_holds_the_socket_io_redis_sets_without_a_dead_nodes_sockets() {
     let (mut nodes, rooms) = servers::<OverRedis>().await;
     let chat = nodes.rooms(0, "/chat").await.unwrap();
     let _alice = client(&rooms, 0, "alice", &["red", "blue"]).await;
@@ -60,7 +60,7 @@ async fn the_redis_has_the_sets_of_socket_io_redis_and_nothing_of_the_dead() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_key_is_an_option_and_changes_are_refused_in_words() {
+async fn the_key_is_configurable_and_change_events_are_refused_with_the_reason() {
     let server = Server::start().await;
     let node = Node::builder("a").redis(server.options().key("game")).start().await.unwrap();
     let rooms = node.rooms("/").await.unwrap();
@@ -71,7 +71,7 @@ async fn the_key_is_an_option_and_changes_are_refused_in_words() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sockets_hear_of_a_gap_after_a_lost_connection_and_go_on() {
+async fn sockets_get_a_gap_after_a_lost_connection_and_continue() {
     let (mut nodes, rooms) = servers::<OverRedis>().await;
     let mut alice = client(&rooms, 0, "alice", &["red"]).await;
     let mut bob = client(&rooms, 1, "bob", &["red"]).await;
@@ -97,7 +97,7 @@ async fn sockets_hear_of_a_gap_after_a_lost_connection_and_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_nodes_tell_each_other_is_no_topic_of_a_user() {
+async fn internal_topics_are_invisible_to_users() {
     let nodes = OverRedis::start(Limits::default()).await;
     let presence = nodes.nodes[0].presence();
     let mut all = presence.psubscribe("*").await.unwrap();

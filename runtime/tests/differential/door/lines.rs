@@ -1,12 +1,12 @@
-//! Random commands of the Redis protocol, made from templates.
+//! Random Redis commands, generated from templates.
 //!
-//! Sorted sets are hashes here, so they have keys of their own. A command whose answer is drawn, or depends on the
-//! millisecond, is asked only what is certain.
+//! headcount stores sorted sets as hashes, so they use separate keys. Commands with random or time-dependent replies
+//! are only used in forms whose reply is deterministic.
 
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
-/// In a template, a word in lower case stands for one of its [`choices`].
+/// A lowercase word in a template is a placeholder for one of its [`choices`].
 const TEMPLATES: &str = "
     GET k | MGET k k k | STRLEN k | GETRANGE k i i | SET k v | SET k n | SET k v set | SET k n set set
     SET k v set life | SET k v life | SETEX k s v | PSETEX k ms v | MSET k v k n | MSET k v k | GETEX k
@@ -34,7 +34,7 @@ const TEMPLATES: &str = "
     MULTI ; EXEC | MULTI ; SET k v ; GET ; EXEC | MULTI ; SET k v ; MULTI ; PING ; DISCARD
     MULTI ; ZADD z i v ; ZREVRANK z v ; EXEC";
 
-/// Words between `|`. Deadlines are minutes away, or past.
+/// A placeholder's values, separated by `|`. Expiry times are minutes away or in the past.
 fn choices(word: &str) -> String {
     match word {
         "k" => "a|a|a|b|b|c|",
@@ -59,7 +59,7 @@ fn choices(word: &str) -> String {
     .to_owned()
 }
 
-/// Commands with blanks between their words.
+/// Sequences of commands, each with space-separated arguments.
 pub(super) fn sequences() -> impl Strategy<Value = Vec<String>> {
     let templates: Vec<&str> = TEMPLATES.split(['|', '\n']).map(str::trim).filter(|it| !it.is_empty()).collect();
     let filled = (select(templates), any::<[Index; 16]>()).prop_map(|(template, drawn)| {

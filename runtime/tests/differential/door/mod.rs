@@ -1,7 +1,7 @@
-//! The same bytes to a node's Redis protocol and to a real Redis, reply by reply.
+//! Sends the same bytes to a node's Redis port and to a real Redis, and compares every reply.
 
 mod lines;
-#[allow(dead_code)] // the door's own tests use more of it
+#[allow(dead_code)] // the Redis port's own tests use more of it
 #[path = "../../resp/wire.rs"]
 mod wire;
 
@@ -31,7 +31,7 @@ fn two_nodes() -> [Node; 2] {
     [start("two", Some(&first)), first]
 }
 
-/// The replies of a server that begins empty.
+/// Flushes the server, sends the commands and returns the normalised replies.
 fn play(client: &RefCell<Client>, commands: &[Vec<&[u8]>]) -> Vec<Frame> {
     let mut client = client.borrow_mut();
     assert_eq!(client.ask("FLUSHALL"), "+OK");
@@ -39,7 +39,7 @@ fn play(client: &RefCell<Client>, commands: &[Vec<&[u8]>]) -> Vec<Frame> {
     commands.iter().map(|words| comparable(words[0], client.frame().unwrap())).collect()
 }
 
-/// A reply without what may differ: the order of members, the seconds that pass, and words that only explain.
+/// Normalises what may differ in a reply: member order, elapsed seconds and explanatory error text.
 fn comparable(command: &[u8], reply: Frame) -> Frame {
     let sorted = |kind, items: Vec<Frame>, together| {
         let mut groups: Vec<Vec<Frame>> = items.chunks(together).map(<[Frame]>::to_vec).collect();
@@ -78,7 +78,7 @@ fn clients(node: &Node, redis: &Redis, protocol: &str) -> [RefCell<Client>; 2] {
 }
 
 #[test]
-fn a_node_answers_every_command_as_redis_does_in_both_versions_of_the_protocol() {
+fn a_node_replies_like_redis_in_resp2_and_resp3() {
     let (redis, nodes) = (Redis::start(), two_nodes());
     let pairs = ["2", "3"].map(|protocol| clients(&nodes[0], &redis, protocol));
     let outcome = runner(1_000).run(&(0..2_usize, lines::sequences()), |(protocol, lines)| {
@@ -94,9 +94,9 @@ fn a_node_answers_every_command_as_redis_does_in_both_versions_of_the_protocol()
     outcome.unwrap_or_else(|failure| panic!("{failure}"));
 }
 
-/// No time passes in them here, so their lives are made long, and a pop that would block is left out.
+/// Time is not advanced here, so short TTLs are lengthened and blocking pops are omitted.
 #[test]
-fn the_sequences_for_local_presence_get_the_same_replies_through_the_door() {
+fn the_local_presence_sequences_get_the_same_replies_at_the_redis_port() {
     let (redis, nodes) = (Redis::start(), two_nodes());
     let pair = clients(&nodes[0], &redis, "2");
     let outcome = runner(300).run(&sequences(), |sequence| {
