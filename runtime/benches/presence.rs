@@ -1,7 +1,7 @@
 //! Replication between two nodes on loopback: latency, throughput, catching up and joining.
 //!
-//! `cargo bench -p headcount --bench presence` prints one table. Machines are noisy: each rate is the median of several rounds, and the
-//! lines to compare stand in one run. Nothing here is a test; nothing fails because a machine is slow.
+//! `cargo bench -p headcount --bench presence` prints one table. Machines are noisy, so each rate is the median of several rounds, and
+//! lines that are compared come from one run. There are no timing assertions.
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
@@ -46,7 +46,7 @@ fn member(index: u64) -> Member {
     }
 }
 
-/// Two cores with a link: hands over what each has to say until both are silent. Returns the bytes that were exchanged.
+/// Exchanges frames between two linked cores until both are idle. Returns the number of bytes exchanged.
 fn converse(a: &mut State, b: &mut State, now: WallMs) -> usize {
     let mut bytes = 0;
     loop {
@@ -73,7 +73,7 @@ fn link(a: &mut State, b: &mut State, now: WallMs) {
     }
 }
 
-/// A node that missed a hundred writes among a million rows, on cores: what it costs without a network's delays.
+/// The cost of repairing a hundred missed writes among a million entries, on cores without a network.
 fn repair() {
     let now = WallMs(1_000_000);
     let mut a = State::clustered(&member(1), Limits::default(), now, 1);

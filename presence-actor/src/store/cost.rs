@@ -1,6 +1,6 @@
 //! Memory accounting for stored entries, in bytes.
 //!
-//! The figure is estimated from the sizes of the data, not measured at the allocator. It is therefore the same on every
+//! The total is estimated from the sizes of the data, not measured at the allocator. It is therefore the same on every
 //! node and for every order of writes, costs one addition, and returns to zero when everything is removed. The
 //! long test `large_data` compares it with the resident size of a process for each shape of data. The constants include
 //! the allocator's overhead and the usual spare capacity of tables and trees.
@@ -30,12 +30,12 @@ const LIST: usize = 64;
 const ROW_VECTOR: usize = 64;
 const ROW: usize = 40;
 const TOMBSTONE: usize = 53;
-/// A row of a string beyond its key.
+/// An entry of a string beyond its key.
 const STRING: usize = 10;
-/// A place in the index of an owner's rows.
+/// A location in the index of an owner's entries.
 const OWNED: usize = 110;
 
-/// The cost of a value of `bytes` bytes, beyond a row's inline storage.
+/// The cost of a value of `bytes` bytes, beyond an entry's inline storage.
 pub(super) fn of_value(bytes: usize) -> usize {
     heap(bytes)
 }
@@ -48,7 +48,7 @@ pub(super) fn of_tombstone(name: &[u8]) -> usize {
     TOMBSTONE + heap(name.len())
 }
 
-/// The cost of a row at a slot, with a value of `value` bytes.
+/// The cost of an entry at a slot, with a value of `value` bytes.
 pub(super) fn of_row(key: &[u8], slot: Slot<'_>, is_owned: bool, value: usize) -> usize {
     let (row, name) = match slot {
         Slot::String => (STRING, 0),
@@ -77,7 +77,7 @@ pub(crate) fn of_containers(entry: &Entry) -> usize {
     string + entry.set().map_or(0, |_| TABLE) + entry.hash().map_or(0, |_| TABLE) + entry.list().map_or(0, |_| LIST)
 }
 
-/// Bytes beyond those that a row has room for.
+/// Bytes beyond those that an entry has room for.
 fn heap(bytes: usize) -> usize {
     Blob::heap_bytes(bytes)
 }

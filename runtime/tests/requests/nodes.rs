@@ -6,7 +6,7 @@ use headcount::{Config, Limits, MemberState, Node, NodeId, Replies, RequestError
 
 use crate::wait::until;
 
-/// A deadline that nothing should need.
+/// A timeout that only a failing test reaches.
 pub(crate) const LONG: Duration = Duration::from_mins(1);
 
 /// Nodes `n0`, `n1` and so on, each linked to all others.

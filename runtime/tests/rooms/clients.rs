@@ -1,4 +1,4 @@
-//! Clients on several nodes, and what they have got.
+//! Helpers for connecting clients to several nodes and reading their packets.
 
 use futures::FutureExt as _;
 use headcount::{Limits, Rooms, Socket, SocketEvent};
@@ -24,18 +24,18 @@ pub(crate) async fn client(all: &[Rooms], at: usize, id: &str, rooms: &[&str]) -
     let socket = all[at].connect(id, id.to_uppercase()).await.unwrap();
     socket.join(rooms).await.unwrap();
     for other in all {
-        until("every node knows of it", async || {
+        until("every node sees the socket", async || {
             other.to(id).ids().await.unwrap() == [id] && other.rooms_of(id).await.unwrap().len() == rooms.len()
         })
         .await;
         for room in rooms {
-            until("and of its rooms", async || other.sockets(*room).await.unwrap().contains(&id.to_owned())).await;
+            until("it has joined", async || other.sockets(*room).await.unwrap().contains(&id.to_owned())).await;
         }
     }
     socket
 }
 
-/// As [`next`], after what a broken link may have lost.
+/// Like [`next`], but skips the gaps that a broken link may cause.
 pub(crate) async fn next_packet(socket: &mut Socket) -> String {
     loop {
         let event = next(socket).await;
@@ -61,7 +61,7 @@ pub(crate) async fn next(socket: &mut Socket) -> String {
     }
 }
 
-/// Whether nothing has come. Only after something else has, that was sent later.
+/// Whether no event is pending. This is meaningful only after something that was sent later has arrived.
 pub(crate) fn is_quiet(socket: &mut Socket) -> bool {
     socket.recv().now_or_never().is_none()
 }

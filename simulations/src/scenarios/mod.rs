@@ -1,8 +1,8 @@
-//! Stories by name: each is about one trouble, and tells it differently for each seed.
+//! Named scenarios. Each focuses on one kind of failure, and varies it by seed.
 //!
-//! A scenario makes a plan from a seed, a number of nodes and a length; the plan is all that the worlds get. `storm` is
-//! the one that knows no topic: each seed draws its own mix of everything. What a story says about itself is shown by
-//! `headcount-simulations list`.
+//! A scenario generates a plan from a seed, a number of nodes and a duration, and the worlds receive only that plan.
+//! `storm` has no focus: each seed generates its own mix of everything. `headcount-simulations list` prints each
+//! scenario's description.
 //!
 //! Each scenario has a variant whose name ends in `+knobs`. It generates the same steps, and its nodes run with some
 //! internal limits shrunk, as chosen by the seed.
@@ -45,21 +45,21 @@ use std::time::Duration;
 use crate::drawing::Draft;
 use crate::plan::Plan;
 
-/// A story.
+/// A named plan generator.
 #[derive(Debug, Clone, Copy)]
 pub struct Scenario {
-    /// What it is called by.
+    /// Its name.
     pub name: &'static str,
-    /// What it is about, in a line.
+    /// A one-line description.
     pub about: &'static str,
-    /// How many nodes it has when nobody says.
+    /// The default number of nodes.
     pub nodes: usize,
-    /// Writes the story into a draft.
+    /// Adds the scenario's steps to a builder.
     tell: fn(&mut Draft),
 }
 
 impl Scenario {
-    /// The plan of a seed: so many nodes (2 or more), so long.
+    /// Generates the plan for a seed, with `nodes` nodes (at least 2) and a fault phase of length `storm`.
     pub fn plan(&self, seed: u64, nodes: usize, storm: Duration) -> Plan {
         let mut draft = Draft::new(self.name, seed, nodes.max(2), storm);
         (self.tell)(&mut draft);
@@ -122,7 +122,7 @@ pub fn all() -> impl Iterator<Item = &'static Scenario> {
     ALL.iter().chain(ADDED)
 }
 
-/// The one of this name.
+/// Finds a scenario by name.
 pub fn by_name(name: &str) -> Option<&'static Scenario> {
     all().chain(VARIANTS.iter()).find(|scenario| scenario.name == name)
 }
@@ -154,7 +154,7 @@ mod tests {
     const MINUTES: Duration = Duration::from_mins(5);
 
     #[test]
-    fn every_story_can_be_played() {
+    fn every_scenario_generates_valid_plans() {
         for scenario in all() {
             for (seeds, storm) in [(20, MINUTES), (100, Duration::from_secs(1)), (20, Duration::from_mins(1))] {
                 for seed in 0..seeds {
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_tells_a_story_always_in_the_same_way_and_another_seed_in_another() {
+    fn a_plan_is_determined_by_its_seed() {
         for scenario in all() {
             let plan = |seed| scenario.plan(seed, scenario.nodes, MINUTES);
             assert_eq!(plan(1), plan(1), "{}", scenario.name);
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn every_story_has_its_turns_in_a_swarm() {
+    fn a_swarm_runs_every_scenario() {
         let told: BTreeSet<&str> = (0..2 * ALL.len() as u64).map(|seed| base_name(of_seed(seed).name)).collect();
         assert_eq!(told, all().map(|scenario| scenario.name).collect());
     }
