@@ -176,7 +176,7 @@ impl Exchange {
     pub(super) fn end_serving(&self, name: &str) {
         self.carrier.end_serving(name);
         let receiver = self.served.write().remove(&topic_of(name));
-        // Drop outside the lock: a receiver may own handles whose destructors call back into the exchange.
+        // Drop outside the lock: a receiver may own handles whose destructors call back into the dispatcher.
         drop(receiver);
     }
 
@@ -257,7 +257,7 @@ impl Exchange {
     pub(crate) fn close(&self) {
         self.open.lock().close();
         let served = std::mem::take(&mut *self.served.write());
-        // Drop outside the lock, as in `end_serving`.
+        // Drop outside the lock, as in `unregister`.
         drop(served);
     }
 }

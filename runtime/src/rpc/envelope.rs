@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_numbers_on_the_wire_stay() {
+    fn wire_numbers_are_stable() {
         let outcomes = [
             (Outcome::Value, 0),
             (Outcome::NotServed, 1),
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn the_topics_are_direct_ones() {
+    fn request_and_reply_topics_are_distinct_direct_topics() {
         assert!(REPLIES.starts_with(DIRECT_PREFIX) && topic_of("reply").starts_with(DIRECT_PREFIX));
         assert_ne!(topic_of("reply"), REPLIES);
     }

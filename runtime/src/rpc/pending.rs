@@ -178,11 +178,11 @@ mod tests {
         let told = results(&mut queue);
         assert!(told[0].starts_with("c: there is no link"), "{told:?}");
         assert_eq!(told[1..], ["b: 2", "a: a does not serve \"name\"", "end"]);
-        assert!(open.begin("name", 1).is_ok(), "its place is free");
+        assert!(open.begin("name", 1).is_ok(), "the finished request has freed its slot");
     }
 
     #[test]
-    fn a_loss_ends_what_was_sent_before_it_to_that_peer_and_nothing_else() {
+    fn losing_a_peer_fails_only_the_requests_sent_to_it_before_the_loss() {
         let mut open = Open::default();
         let mut queues = Vec::new();
         for sent in [Some(underway(1, 0)), Some(underway(1, 1)), Some(underway(2, 0)), None] {

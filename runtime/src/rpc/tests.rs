@@ -13,14 +13,14 @@ use crate::Node;
 const DEADLINE: Duration = Duration::from_mins(1);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn messages_and_requests_of_a_node_are_received_in_one_order() {
+async fn one_way_messages_and_requests_arrive_in_the_order_sent() {
     let a = Node::builder("a").listen("127.0.0.1:0").start().await.unwrap();
     let b = Node::builder("b").listen("127.0.0.1:0").seeds([a.me().addr.to_string()]).start().await.unwrap();
     b.ready().await.unwrap();
     let log: Arc<Mutex<Vec<Bytes>>> = Arc::default();
     let place = Arc::clone(&log);
     let receiver = Arc::new(move |heard| {
-        let Heard::Request(Incoming { value, owed, .. }) = heard else { panic!("nothing is missing") };
+        let Heard::Request(Incoming { value, owed, .. }) = heard else { panic!("unexpected gap") };
         place.lock().push(value.clone());
         owed.give(value);
     });

@@ -139,7 +139,7 @@ something failed, and 130 when the import was stopped.
   headcount import redis://127.0.0.1:6379/0 --dry-run
   headcount import redis://127.0.0.1:6379/0 --seeds 127.0.0.1:7946 --cluster demo --pattern 'room*'";
 
-// Without the feature `redis` the program takes these arguments only to say that it cannot import.
+// Without the feature `redis`, the CLI accepts these arguments only to report that it cannot import.
 #[cfg_attr(not(feature = "redis"), allow(dead_code))]
 #[derive(Debug, Args)]
 pub(crate) struct ImportTask {
@@ -243,7 +243,7 @@ mod tests {
     fn node(line: &str) -> NodeTask {
         match Arguments::try_parse_from(line.split(' ')).unwrap().task {
             Task::Node(task) => *task,
-            Task::Import(_) | Task::Emit(_) | Task::Ask(_) | Task::Keygen | Task::Demo(_) => panic!("{line} is a node"),
+            Task::Import(_) | Task::Emit(_) | Task::Ask(_) | Task::Keygen | Task::Demo(_) => panic!("{line} should parse as the node subcommand"),
         }
     }
 
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn require_join_is_a_switch_that_can_also_be_told_off() {
+    fn require_join_is_a_switch_that_also_accepts_false() {
         assert_eq!(node("headcount node --require-join").require_join.as_deref(), Some("true"));
         assert_eq!(node("headcount node --require-join=false").require_join.as_deref(), Some("false"));
         assert!(node("headcount node --require-join --no-console").no_console);

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_is_an_array_of_json_and_anything_else_is_sent_as_it_is() {
+    fn an_event_becomes_a_json_array_and_plain_data_is_sent_unchanged() {
         let packet = |event, data: &str| packet(event, Some(data.to_owned()));
         assert_eq!(packet(Some("score"), r#"{"n":1}"#).unwrap(), r#"["score",{"n":1}]"#);
         assert_eq!(
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_that_ends_its_clients_connections_is_refused() {
+    fn a_reserved_event_name_is_rejected() {
         let refused = packet(Some("disconnect"), None).unwrap_err();
         assert!(refused.contains("\"disconnect\""), "{refused}");
         // Data without an event name is not specific to Socket.IO.

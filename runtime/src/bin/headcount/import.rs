@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_summary_names_what_could_not_be_taken_and_why() {
+    fn the_summary_lists_rejected_keys_with_the_reason() {
         let mut report = ImportReport::default();
         report.copied.insert(Type::Set, 1200);
         report.present = 3;
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_is_there_for_a_while_listens_where_its_seeds_can_answer() {
+    fn the_importer_listens_on_loopback_for_local_or_unresolvable_seeds() {
         assert!(reaching(&["127.0.0.1:7946".into()]).ip().is_loopback());
         assert!(reaching(&["no such host:1".into()]).ip().is_loopback());
     }

@@ -14,7 +14,7 @@ use parking_lot::{Condvar, Mutex};
 /// The buffer size, enough for a few thousand lines.
 const BUFFER_BYTES: usize = 1 << 20;
 
-/// How long the program waits for the reader at exit.
+/// How long the CLI waits for the reader at exit.
 const LAST_WAIT: Duration = Duration::from_secs(1);
 
 /// A handle for writing lines, one per call. Clones share the same buffer.
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_stands_still_stops_nobody_and_learns_how_much_it_missed() {
+    fn a_stalled_reader_does_not_block_writers_and_dropped_lines_are_reported() {
         let ((go_on, wait), (read, written)) = (channel(), channel());
         let mut lines = Lines::to(Still { go_on: wait, read }).unwrap();
         let line = [b'x'; 1023].iter().chain(b"\n").copied().collect::<Vec<_>>();
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_waits_for_the_last_line() {
+    fn finish_waits_for_the_last_line() {
         let (read, written) = channel();
         let ((go_on, wait), last) = (channel(), "the last line\n");
         let mut lines = Lines::to(Still { go_on: wait, read }).unwrap();

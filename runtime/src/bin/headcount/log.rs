@@ -65,13 +65,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_level_is_for_our_crates_and_others_only_warn() {
+    fn a_plain_level_applies_only_to_headcount_crates() {
         assert_eq!(filter("DEBUG").unwrap().to_string(), "headcount=debug,warn");
         assert_eq!(filter("headcount_cluster=trace").unwrap().to_string(), "headcount_cluster=trace");
     }
 
     #[test]
-    fn a_misspelt_level_is_refused_and_not_taken_for_a_module() {
+    fn a_misspelled_level_is_rejected_instead_of_parsed_as_a_module() {
         for bad in ["verbose", "", "a=b=c", "headcount=loud"] {
             assert!(filter(bad).is_err(), "{bad}");
         }

@@ -6,9 +6,9 @@
 //!
 //! # Layout
 //! - `args`: flags
-//! - `log`: logging to stderr; `lines`: its non-blocking writer
+//! - `log`: logging to stderr; `log_writer`: its non-blocking writer
 //! - `node`: `headcount node`, from startup to shutdown; `signals`: signal handling
-//! - `served`: the node that it runs, in a cluster or with a Redis backend
+//! - `backend`: the node that it runs, in a cluster or with a Redis backend
 //! - `console`: commands on standard input and their replies
 //! - `import`: `headcount import`, which copies a Redis database into a cluster (feature `redis`)
 //! - `ask`: `headcount ask`, which sends commands to a running node

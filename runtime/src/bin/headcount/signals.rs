@@ -12,7 +12,7 @@ use futures::FutureExt as _;
 /// Signals within this interval count as one request, because a supervisor may signal the process and then its group.
 const ONE_REQUEST: Duration = Duration::from_millis(500);
 
-/// The signals that ask the program to end.
+/// The signals that request a shutdown.
 #[derive(Debug)]
 pub(crate) struct Signals {
     #[cfg(unix)]

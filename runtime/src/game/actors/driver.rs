@@ -188,7 +188,7 @@ fn append_readable<T: Serialize + DeserializeOwned>(save: &mut Vec<u8>, saved: &
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_save_that_cannot_be_read_back_fails() {
+    fn a_snapshot_that_cannot_be_decoded_is_rejected() {
         assert_eq!(
             [1.5, f64::INFINITY].map(|saved| super::append_readable(&mut vec![b'x'], &saved).is_ok()),
             [true, false]

@@ -85,7 +85,7 @@ impl Index {
         }
     }
 
-    /// Applies up to `most` changes, stopping at a gap. Wakes the task if work may remain.
+    /// Applies up to `max` changes, stopping at a gap. Wakes the task if work may remain.
     fn follow(&mut self, most: usize) {
         for _ in 0..most {
             if self.has_gap {

@@ -29,7 +29,7 @@ pub(crate) use self::threads::Spawner;
 pub(crate) use self::threads::Threads;
 use crate::rpc::Exchange;
 
-/// How long a leaving node waits for its actors to move. `LAST_CALL` then bounds the wait to release its lease.
+/// How long a leaving node waits for its actors to move. `RELEASE_TIMEOUT` then bounds the lease release.
 const HANDOVER: Duration = Duration::from_secs(3);
 const LAST_CALL: Duration = Duration::from_secs(1);
 

@@ -52,7 +52,7 @@ impl Threads {
 }
 
 impl Spawner {
-    /// Starts a thread that runs until `ended` is cancelled.
+    /// Starts a thread that runs until `shutdown` is cancelled.
     pub(crate) fn on_new_thread(name: &str, ended: CancellationToken) -> std::io::Result<Self> {
         let (spawner, starts) = mpsc::unbounded_channel();
         let (tell, told) = std::sync::mpsc::channel();

@@ -28,7 +28,7 @@ pub(crate) struct Rounds {
 }
 
 impl Rounds {
-    /// Starts a round. `ask` receives the round number and sends the command.
+    /// Starts a round. `send` receives the round number and sends the command.
     pub(crate) fn begin(
         self: &Arc<Self>,
         ask: impl FnOnce(u64) -> Result<Replies<Bytes>, RequestError>,

@@ -1,6 +1,6 @@
 //! Wire format of the commands that nodes send each other about a namespace's sockets, and of their results.
 //!
-//! A message is an encoded `Order`, followed for packets by the payload, which is neither copied nor inspected.
+//! A message is an encoded command, followed for packets by the payload, which is neither copied nor inspected.
 //! Variants are encoded by position: append, never reorder.
 
 use bytes::Bytes;

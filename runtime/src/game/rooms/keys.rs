@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_rooms_of_two_namespaces_have_two_keys() {
+    fn rooms_in_different_namespaces_have_different_keys() {
         let key = |namespace, room| Keys::over_redis("socket.io", namespace).room(room);
         assert_eq!(key("/", "red"), "socket.io#red");
         assert_eq!(key("/chat", "red"), "socket.io/chat#red");

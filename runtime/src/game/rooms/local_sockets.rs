@@ -129,7 +129,7 @@ impl Sockets {
         is_empty
     }
 
-    /// Calls `take` once for each selected socket.
+    /// Calls `visit` once for each selected socket.
     pub(super) fn for_each<'a>(&'a self, choice: &Choice, mut take: impl FnMut(&'a Seat)) {
         let excepted: BTreeSet<u64> = choice.except.iter().flat_map(|room| self.in_room(room)).collect();
         let mut take = |number: u64| {

@@ -112,7 +112,7 @@ impl Selection {
     }
 
     /// Sends a packet to the selected sockets and collects the replies that they send with
-    /// [`Packet::reply`](super::Packet::reply), for at most `within`.
+    /// [`Packet::reply`](super::Packet::reply), for at most `timeout`.
     ///
     /// # Errors
     /// [`RoomsError::Presence`] if the packet is too large, or [`RoomsError::Request`]. No socket receives the packet.

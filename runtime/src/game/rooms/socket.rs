@@ -39,7 +39,7 @@ pub enum SocketEvent {
         missed: u64,
     },
     /// The socket was added to or removed from rooms through a selection. Sent only to sockets created with
-    /// `Rooms::connect_told`.
+    /// `Rooms::connect_with_moves`.
     #[doc(hidden)] // for the npm package
     Moved {
         /// True if the socket was added, false if it was removed.

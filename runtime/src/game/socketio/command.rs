@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_numbers_on_the_wire_stay() {
+    fn wire_numbers_are_stable() {
         let all = BroadcastOptions::default;
         let packet = || Packet::disconnect("/");
         let orders = [
@@ -54,9 +54,9 @@ mod tests {
             (Order::Sockets(all()), 6),
         ];
         for (order, number) in orders {
-            let encoded = codec::encode_foreign(&order).expect("an order can be encoded");
+            let encoded = codec::encode_foreign(&order).expect("the command encodes");
             assert_eq!(encoded[1..5], u32::to_le_bytes(number), "{order:?}");
-            let decoded: Order = codec::decode_foreign(&encoded).expect("and decoded");
+            let decoded: Order = codec::decode_foreign(&encoded).expect("the command decodes");
             assert_eq!(format!("{decoded:?}"), format!("{order:?}"));
         }
     }

@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_stand_where_the_emitter_had_them() {
+    fn binary_parts_replace_their_placeholders() {
         let head = br#"{"mark":"m","lengths":[2,0],"value":["score",{"deep":[{"m":0}],"m ":1},{"m":1}]}"#;
         let framed = [&[0], &(head.len() as u32).to_be_bytes()[..], head, &[7, 255]].concat();
         let arguments = json!([{ "deep": [[7, 255]], "m ": 1 }, []]);
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn what_clients_would_not_take_is_refused() {
+    fn malformed_and_reserved_events_are_rejected() {
         for payload in ["", "7", "[]", "[7]", r#"["disconnect"]"#] {
             assert!(read(payload.as_bytes()).unwrap_err().contains("this is none"), "{payload}");
         }

@@ -98,7 +98,7 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
         Ok(())
     }
 
-    /// Queries all other servers of the namespace and appends their lists to `known`. Servers that do not reply are
+    /// Queries all other servers of the namespace and appends their lists to `results`. Servers that do not reply are
     /// omitted.
     async fn collect<T: DeserializeOwned>(
         &self,

@@ -78,13 +78,13 @@ impl Conversation {
         }
     }
 
-    /// Queues a message, given in parts. It is written while `hear` is being polled.
+    /// Queues a message, given in parts. It is written while `recv` is being polled.
     pub(crate) fn say(&mut self, parts: &[&[u8]]) -> Mark {
         self.put(Class::Stream, parts);
         Mark(self.sent + self.unsent.len() as u64)
     }
 
-    /// Whether all bytes up to `mark` have been written. Until then, the other end cannot have received the message.
+    /// Whether all bytes up to `offset` have been written. Until then, the other end cannot have received the message.
     pub(crate) fn has_sent(&self, mark: Mark) -> bool {
         self.sent >= mark.0
     }
@@ -182,7 +182,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn messages_are_heard_as_they_were_said_however_the_stream_cuts_them(
+        fn messages_arrive_intact_however_the_stream_is_split(
             messages in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..300), 1..20),
             bytes in 1_usize..400,
         ) {
@@ -197,28 +197,28 @@ mod tests {
                     let heard = tokio::select! {
                         biased;
                         heard = hearer.hear() => heard.unwrap().unwrap(),
-                        end = speaker.hear() => panic!("nothing was said to the speaker: {end:?}"),
+                        end = speaker.hear() => panic!("the sender should receive nothing: {end:?}"),
                     };
                     assert_eq!(heard, message);
-                    assert!(speaker.has_sent(mark), "what was heard has left");
+                    assert!(speaker.has_sent(mark), "a received message counts as sent");
                 }
             });
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn idle_ends_stay_and_a_silent_one_is_left() {
+    async fn idle_connections_stay_open_and_unresponsive_ones_time_out() {
         let [mut one, mut other] = ends(100, usize::MAX);
         tokio::select! {
             end = one.hear() => panic!("{end:?}"),
             end = other.hear() => panic!("{end:?}"),
             () = sleep(SILENCE * 10) => {}
         }
-        assert!(matches!(one.hear().await, Err(End::Silent)), "the other does not run any more");
+        assert!(matches!(one.hear().await, Err(End::Silent)), "the other end is no longer polled");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_end_that_does_not_read_is_not_read_from_and_is_left() {
+    async fn a_peer_that_never_reads_gets_backpressure_and_times_out() {
         let [mut node, mut client] = ends(100, 1_000);
         client.say(&[b"one more"]);
         node.say(&[&[0; 2_000]]);
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn garbage_ends_a_conversation() {
+    async fn invalid_frames_close_the_connection() {
         for garbage in [
             &b"GET / HTTP/1.1\r\n\r\n"[..],
             &[0, 0, 0, 0],

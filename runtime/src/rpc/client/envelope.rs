@@ -58,7 +58,7 @@ mod tests {
     use crate::rpc::envelope::{open, seal};
 
     #[test]
-    fn the_numbers_on_the_wire_stay() {
+    fn wire_numbers_are_stable() {
         let failed = |failure| Outcome::Failed(failure);
         let outcomes: [(Outcome, &[u8]); 3] = [
             (Outcome::Value, &[7, 0]),

@@ -52,7 +52,7 @@ impl Input {
     }
 }
 
-/// Passes each line to `take` until it returns false or the input ends. A read error counts as end of input.
+/// Passes each line to `on_line` until it returns false or the input ends. A read error counts as end of input.
 fn read_all(input: &mut impl BufRead, max_bytes: usize, mut take: impl FnMut(Line) -> bool) {
     loop {
         match read_line(input, max_bytes) {
@@ -101,13 +101,13 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_read_to_the_end_also_without_a_last_line_break() {
+    fn the_last_line_is_read_without_a_trailing_newline() {
         assert_eq!(read(b"a\n\nb", 10), [text("a\n"), text("\n"), text("b")]);
         assert_eq!(read(b"", 10), []);
     }
 
     #[test]
-    fn a_line_is_taken_at_the_limit_and_skipped_one_past_it() {
+    fn a_line_is_accepted_at_the_limit_and_skipped_one_byte_over() {
         assert_eq!(read(b"12345\nb\n", 5), [text("12345\n"), text("b\n")]);
         assert_eq!(read(b"123456\nb\n", 5), [Line::TooLong, text("b\n")]);
         assert_eq!(read(b"1234567890123", 5), [Line::TooLong]);

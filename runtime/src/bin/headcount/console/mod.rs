@@ -106,7 +106,7 @@ impl<'a, N: Served> Console<'a, N> {
             Ok(Request::Quit) => return Err(Quit),
             Ok(request) => {
                 if request.needs_ready() {
-                    // This fails only if the sender was dropped, when the program is about to exit.
+                    // This fails only if the sender was dropped, when the process is about to exit.
                     let _ = self.ready.wait_for(|ready| *ready).await;
                 }
                 self.execute(request).await

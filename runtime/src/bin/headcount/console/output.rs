@@ -56,7 +56,7 @@ impl Output {
         self.texts.closed().await;
     }
 
-    /// Waits until what was printed is written, but not longer than `most`.
+    /// Waits until what was printed is written, but not longer than `timeout`.
     pub(crate) async fn finish(&self, most: Duration) {
         if tokio::time::timeout(most, self.written()).await.is_err() {
             warn!("nobody reads standard output; the program ends without its last replies");
@@ -103,14 +103,14 @@ mod tests {
     }
 
     #[test]
-    fn texts_come_out_in_order() {
+    fn text_is_written_in_order() {
         let mut out = Vec::new();
         write_all(&mut out, filled(&["a\n", "b\n", "c\n"]));
         assert_eq!(out, b"a\nb\nc\n");
     }
 
     #[test]
-    fn a_closed_output_ends_the_writing_and_later_texts_are_dropped() {
+    fn a_closed_output_stops_the_writer_and_drops_later_text() {
         struct Closed;
         impl Write for Closed {
             fn write(&mut self, _: &[u8]) -> io::Result<usize> {

@@ -1,6 +1,6 @@
 //! The demo's cluster.
 //!
-//! Each node has a slot (`Place`) that outlives it and keeps the name, address and seeds for a restart. All nodes use
+//! Each node has a slot that outlives it and keeps the name, address and seeds for a restart. All nodes use
 //! ports chosen by the operating system, so the demo does not conflict with other processes.
 
 use headcount::{ClusterPresence, MemberState, Node, NodeBuilder, NodeError, Presence as _};

@@ -47,7 +47,7 @@ pub(super) struct Ear {
 }
 
 impl Ear {
-    /// Begins to listen.
+    /// Starts counting.
     pub(super) fn new(mut subscription: Subscription) -> Self {
         let heard = Arc::new(Mutex::new(Heard::default()));
         let counts = Arc::clone(&heard);
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_are_counted_by_the_node_on_which_they_were_said() {
+    fn messages_are_counted_by_sending_node() {
         let mut heard = Heard::default();
         for (node, player) in [("a", "p-1"), ("b", "p-2"), ("a", "p-3")] {
             let payload = message(node, player, "hello / all").into();

@@ -4,15 +4,15 @@
 //! sockets. The demo records what its players did, and finally compares that with every node's state. The exit code is
 //! 0 only if all match.
 //!
-//! - `script`: the scenario
-//! - `stage`: running the players until a time or a condition
-//! - `fleet`: the nodes; `heard`: the chat messages that each receives
-//! - `players`: the simulated players; `books`: the expected counter totals
+//! - `scenario`: the scenario
+//! - `runner`: running the players until a time or a condition
+//! - `cluster`: the nodes; `chat`: the chat messages that each receives
+//! - `players`: the simulated players; `totals`: the expected counter totals
 //! - `probe`: replication latency
 //! - `view`: a table on a terminal, and plain lines otherwise
 //! - `checks`: the final checks and the summary
 
-#![allow(clippy::disallowed_methods)] // it is a program: it measures real time and its players are random
+#![allow(clippy::disallowed_methods)] // the demo measures real time and its players are random
 
 mod books;
 mod checks;

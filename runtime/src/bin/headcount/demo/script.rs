@@ -1,6 +1,6 @@
 //! The demo's scenario.
 //!
-//! Each step announces an action, performs it, and waits for its effect. `Stage` keeps the players running during
+//! Each step announces an action, performs it, and waits for its effect. `Demo` keeps the players running during
 //! waits.
 
 use std::time::Duration;

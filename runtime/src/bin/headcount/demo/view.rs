@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn columns_stand_below_their_heads() {
+    fn columns_align_with_their_headers() {
         let rows = rows();
         assert_eq!(table_line(&rows[0], 4567), "  a           2    1,234   56,789      120       4,567  0.21 ms");
         assert_eq!(table_line(&rows[1], 0), "  b     dead");
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_line_says_the_same() {
+    fn the_plain_line_shows_the_same_statistics() {
         assert_eq!(
             plain_line(Duration::from_secs(12), &rows(), &[4000, 567]),
             " 12.0 s  members 2  keys 1234  rows 56789  delay 0.21 ms  messages 4,567/s  owned a 120, b dead"

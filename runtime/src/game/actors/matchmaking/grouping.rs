@@ -84,7 +84,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn each_group_suits_its_parties_and_none_is_left_unmade(
+        fn every_group_is_valid_and_no_valid_group_remains(
             drawn in prop::collection::vec((1..=4_usize, -20..20, 0..40_u32), 0..10),
         ) {
             let party = |(size, rating, tolerance)| Party { seats: 4, size, rating, tolerance };
