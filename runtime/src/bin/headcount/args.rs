@@ -243,7 +243,7 @@ mod tests {
     fn node(line: &str) -> NodeTask {
         match Arguments::try_parse_from(line.split(' ')).unwrap().task {
             Task::Node(task) => *task,
-            Task::Import(_) | Task::Emit(_) | Task::Ask(_) | Task::Keygen | Task::Demo(_) => panic!("{line} should parse as the node subcommand"),
+            Task::Import(_) | Task::Emit(_) | Task::Ask(_) | Task::Keygen | Task::Demo(_) => panic!("not node: {line}"),
         }
     }
 
