@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_double_up_to_the_cap_and_start_again_after_a_success() {
+    fn delays_double_up_to_the_maximum_and_reset_after_a_success() {
         let ms = Duration::from_millis;
         let mut rng = SmallRng::seed_from_u64(1);
         let mut backoff = Backoff::new(ms(100), ms(1_000));

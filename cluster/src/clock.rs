@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_of_the_machines_clock_is_not_passed_on_and_a_pause_is() {
+    fn a_wall_clock_step_is_ignored_but_a_pause_is_not() {
         for (wall, monotonic, expected) in [
             (51_000, 0, 51_007),
             (51_001, 0, 50_007),
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn stamps_grow_even_when_the_wall_clock_goes_back() {
+    fn timestamps_increase_even_when_the_wall_clock_goes_back() {
         let mut clock = HlcClock::new(1_000);
         let first = clock.tick(WallMs(5_000));
         let second = clock.tick(WallMs(4_000));
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stamp_that_was_seen_is_exceeded() {
+    fn the_next_timestamp_exceeds_an_observed_one() {
         let mut clock = HlcClock::new(1_000);
         clock.observe(Hlc::from_wall(WallMs(5_500)), WallMs(5_000)).unwrap();
         assert!(clock.tick(WallMs(5_000)) > Hlc::from_wall(WallMs(5_500)));

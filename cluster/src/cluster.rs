@@ -157,7 +157,7 @@ impl Cluster {
         self.hub.drive(|core, now| core.declare_gone(now, origin, reason));
     }
 
-    /// Leaves gracefully: flushes the links, sends a goodbye frame and waits for each peer to acknowledge it.
+    /// Leaves gracefully: flushes the links, sends a leave frame and waits for each peer to acknowledge it.
     /// Everything stops when they have, or at the deadline. No more events are emitted, so the caller need not drain
     /// them.
     pub async fn leave(self, deadline: Duration) -> Parting {

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_encoded_is_decoded() {
+    fn values_round_trip() {
         for sample in [
             Sample::Numbers(vec![0, 250, 251, u64::MAX]),
             Sample::Text { name: "lobby".into(), body: vec![1; 10_000] },
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn another_version_and_trailing_bytes_are_named() {
+    fn another_version_and_trailing_bytes_have_specific_errors() {
         let mut bytes = encode(&Sample::Nothing);
         bytes.push(9);
         assert_eq!(decode::<Sample>(&bytes), Err(CodecError::Trailing { bytes: 1 }));
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_is_taken_at_the_limit_and_refused_one_byte_past_it() {
+    fn a_message_is_accepted_at_the_limit_and_refused_one_byte_past_it() {
         let fits = encode(&vec![7_u8; MAX_MESSAGE_BYTES - 6]);
         assert_eq!(fits.len(), MAX_MESSAGE_BYTES);
         assert!(decode::<Vec<u8>>(&fits).is_ok());

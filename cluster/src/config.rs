@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn each_mistake_is_told_with_its_field() {
+    fn each_validation_error_names_its_field() {
         type Break = fn(&mut ClusterConfig);
         let table: [(&str, Break); 23] = [
             ("cluster", |c| c.cluster.clear()),
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_are_taken_at_the_limit() {
+    fn values_at_their_limits_are_accepted() {
         let mut config = config();
         config.cluster = "x".repeat(64);
         config.seeds = vec!["[fd00::1]:7946".into(); 60];

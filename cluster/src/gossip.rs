@@ -535,7 +535,7 @@ mod tests {
     }
 
     #[test]
-    fn gossip_of_this_cluster_is_taken_and_of_another_is_not() {
+    fn only_gossip_of_this_cluster_is_accepted() {
         let transport = transport();
         assert!(transport.read(&syn("demo", (0..3).map(id))).is_ok());
         assert_eq!(transport.read(&syn("prod", (0..3).map(id))), Err("it comes from another cluster"));

@@ -231,7 +231,7 @@ mod tests {
     const POD_ON_THE_WIRE: &str = "189c734de9..t-1-7d9f8b6c5d-x2x9k";
 
     #[test]
-    fn a_name_is_taken_at_63_bytes_and_refused_at_64() {
+    fn a_name_is_accepted_at_63_bytes_and_refused_at_64() {
         let longest = "x".repeat(63);
         assert_eq!(NodeId::new(&longest).unwrap().to_string(), longest);
         let refused = NodeId::new("x".repeat(64)).unwrap_err();
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_of_32_bytes_travels_as_it_is_and_a_longer_one_as_its_hash_and_its_end() {
+    fn a_name_over_32_bytes_is_sent_as_a_hash_and_a_suffix() {
         let short = "x".repeat(32);
         assert_eq!(NodeId::new(&short).unwrap().as_str(), short);
         assert_eq!(NodeId::new(POD).unwrap().as_str(), POD_ON_THE_WIRE);
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn peers_read_a_long_name_in_a_form_that_released_nodes_take_and_hold_it_for_the_same_node() {
+    fn a_shortened_name_is_valid_for_released_nodes_and_identifies_the_same_node() {
         let node = NodeId::new(POD).unwrap();
         let incarnation = Incarnation(7);
         let member = Member { node: node.clone(), incarnation, addr: ([10, 0, 0, 1], 7946).into() };

@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_that_nobody_can_have_meant_is_refused() {
+    fn an_invalid_range_is_refused() {
         for text in [
             "a:7955-7946",
             "a:7946-",
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_with_a_range_is_several_names() {
+    fn a_name_with_a_range_expands_to_one_name_per_port() {
         assert_eq!(
             names("game-1.internal:7946-7948"),
             ["game-1.internal:7946", "game-1.internal:7947", "game-1.internal:7948"]

@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_is_the_median_of_all_clocks_and_one_wrong_clock_does_not_move_it_far() {
+    fn cluster_time_is_the_median_and_tolerates_one_wrong_clock() {
         for (peers, expected) in [
             (vec![1_000], 500),
             (vec![-20_000, 4], 0),
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_clocks_that_disagree_the_better_known_time_continues() {
+    fn the_more_reliable_of_two_disagreeing_clocks_wins() {
         use ClockStatus::{Assumed, Compared, Unchecked};
         // This node's status; the peer's clock, correction and status; the time.
         for (own, ahead_ms, peer, expected) in [
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_peer_is_never_shown_a_wrong_clock() {
+    fn an_older_peer_is_never_sent_a_wrong_time() {
         let older =
             |by_ms, status| answer(1, WallMs(9_000), Correction { by_ms, status }, PROTOCOL_WITH_CORRECTIONS - 1);
         let pong = |wall| ControlFrame::Pong { ping: 1, wall: WallMs(wall), correction: None };
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn a_correction_is_read_as_it_was_written() {
+    fn a_pong_with_a_correction_round_trips() {
         for status in [ClockStatus::Unchecked, ClockStatus::Assumed, ClockStatus::Compared] {
             let pong = answer(1, WallMs(2), Correction { by_ms: -3, status }, PROTOCOL_WITH_CORRECTIONS);
             let mut payload = pong.payload().to_vec();
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sharper_reading_stays_until_a_clock_is_set() {
+    fn the_more_precise_sample_is_kept_until_a_clock_is_stepped() {
         let (sharp, blurred) = (reading(5, 1), reading(90, 200));
         assert_eq!(sharp.or_newer(blurred), sharp);
         assert_eq!(blurred.or_newer(sharp), sharp);

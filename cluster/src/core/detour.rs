@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_question_takes_the_link_too_while_none_is_answered_by_a_datagram() {
+    fn gossip_also_uses_the_link_while_udp_requests_are_unanswered() {
         let (mut detour, addr) = (Detour::default(), ([10, 0, 0, 1], 1).into());
         assert_eq!(
             [detour.ask(addr), detour.ask(addr), detour.ask(addr)],
@@ -83,7 +83,7 @@ mod tests {
         );
         detour.heard(addr);
         assert_eq!(detour.ask(addr), Ask::ByDatagram);
-        assert_eq!((0..20).map(|_| detour.ask(addr)).last(), Some(Ask::ByLinkToo), "the process may stand still");
+        assert_eq!((0..20).map(|_| detour.ask(addr)).last(), Some(Ask::ByLinkToo), "the process may be paused");
         for (apart, expected) in [(Duration::from_millis(1), Ask::ByLinkToo), (APART, Ask::ByLinkForLong)] {
             (0..20).for_each(|answer| detour.heard_by_link(addr, apart * answer));
             assert_eq!(detour.ask(addr), expected);

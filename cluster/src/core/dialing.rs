@@ -2,7 +2,7 @@
 //!
 //! In each pair, the node with the smaller name dials. It retries with backoff until the member is Gone. If no link
 //! results, because it does not know the other node or cannot reach it, the other node dials too. Neither dials while a
-//! link exists. A *call* is one connection attempt with its handshake. It probes a seed, establishes a link, or
+//! link exists. A *dial* is one connection attempt with its handshake. It probes a seed, establishes a link, or
 //! notifies an incarnation that it is Gone.
 
 use std::fmt;
@@ -25,10 +25,10 @@ const UNLINKED: Duration = Duration::from_secs(6);
 /// How long a node waits for the other node to dial before it dials too.
 const WAITS_FOR_CALL: Duration = Duration::from_secs(2);
 
-/// The window in which two nodes' calls to each other count as simultaneous.
+/// The window in which two nodes' dials to each other count as simultaneous.
 const CROSSING: Duration = Duration::from_secs(1);
 
-/// The outcome of a call.
+/// The outcome of a dial.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reached {
     /// The remote node accepted this one, with this protocol version.
@@ -39,7 +39,7 @@ pub enum Reached {
     Nobody(String),
 }
 
-/// A call in progress.
+/// A dial in progress.
 #[derive(Debug)]
 pub(super) struct Call {
     purpose: Purpose,
@@ -48,7 +48,7 @@ pub(super) struct Call {
     used: Member,
 }
 
-/// The purpose of a call.
+/// The purpose of a dial.
 #[derive(Debug, Clone)]
 pub(super) enum Purpose {
     /// To probe the seed with this index.
@@ -76,7 +76,7 @@ pub(super) struct Dialer {
 
 #[derive(Debug, PartialEq, Eq)]
 enum Dialing {
-    /// The call with this number is in progress.
+    /// The dial with this number is in progress.
     Calling(u64),
     /// The link with this number is established.
     Linked(u64),
@@ -84,7 +84,7 @@ enum Dialing {
 }
 
 impl Core {
-    /// Starts a call to a node.
+    /// Starts a dial to a node.
     pub(super) fn call(&mut self, to: SocketAddr, purpose: Purpose, expected: Option<NodeId>, notice: Option<Notice>) {
         let intent = match purpose {
             Purpose::Probe(_) => Intent::Join,
@@ -99,7 +99,7 @@ impl Core {
         self.outputs.push_back(Output::Call { number, to, hello: Box::new(hello) });
     }
 
-    /// Handles the outcome of a call. Returns the link that the connection now serves, or `None` if the connection must
+    /// Handles the outcome of a dial. Returns the link that the connection now serves, or `None` if the connection must
     /// be closed.
     pub fn handle_called(&mut self, now: Duration, number: u64, reached: Reached) -> Option<Link> {
         self.now = self.now.max(now);
@@ -129,7 +129,7 @@ impl Core {
         }
     }
 
-    /// Handles the outcome of a call that requested a link.
+    /// Handles the outcome of a dial that requested a link.
     fn dialled(&mut self, number: u64, node: &NodeId, used: &Member, reached: Reached) -> Option<Link> {
         if self.dialers.get(node).is_none_or(|dialer| dialer.state != Dialing::Calling(number)) {
             return None;
@@ -170,7 +170,7 @@ impl Core {
         None
     }
 
-    /// Whether this node's own call has just established a link. A call from the member that arrives now was started
+    /// Whether this node's own dial has just established a link. A dial from the member that arrives now was started
     /// before the member knew of that link.
     pub(super) fn has_just_called(&self, member: &Member) -> bool {
         self.links.get(&member.node).is_some_and(|kept| {
@@ -272,7 +272,7 @@ impl Core {
         }
     }
 
-    /// Whether this node dials a member: either it has the smaller name, or its wait for the member's call timed out.
+    /// Whether this node dials a member: either it has the smaller name, or its wait for the member's dial timed out.
     /// If both always dialed, each connection would replace the other and lose the frames sent on it.
     fn has_to_dial(&self, node: &NodeId) -> bool {
         let has_waited = || self.unlinked_since(node).is_some_and(|since| self.now >= since + WAITS_FOR_CALL);
@@ -368,7 +368,7 @@ mod tests {
     use crate::link::handshake::PROTOCOL_MAX;
 
     #[test]
-    fn another_node_at_a_members_address_is_reported_only_if_the_member_lives() {
+    fn another_node_at_a_members_address_is_reported_only_if_the_member_is_alive() {
         for lives in [false, true] {
             let (now, name) = (Duration::ZERO, |name| NodeId::new(name).unwrap());
             let config = ClusterConfig::new(name("a"), ([127, 0, 0, 1], 1).into());

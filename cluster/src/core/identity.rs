@@ -2,7 +2,7 @@
 //!
 //! A peer that considers this node Gone, or knows a newer incarnation of it, notifies it. The node then continues under
 //! a higher incarnation, at most once per [`REINCARNATION_PAUSE`]. A leaving node never reincarnates: peers that
-//! received its goodbye correctly report it as Gone, and a new incarnation would disappear without a goodbye.
+//! received its leave frame correctly report it as Gone, and a new incarnation would disappear without notice.
 
 use std::net::SocketAddr;
 

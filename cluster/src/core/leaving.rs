@@ -1,4 +1,4 @@
-//! Graceful leave. The links are flushed, a goodbye frame follows, and each peer acknowledges it.
+//! Graceful leave. The links are flushed, a leave frame follows, and each peer acknowledges it.
 //!
 //! Members without a link are notified by gossip, which takes a few rounds.
 
@@ -26,7 +26,7 @@ pub(super) struct Farewell {
 /// The result of a graceful leave.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Parting {
-    /// The peers that acknowledged the goodbye, sorted. They consider this node Gone.
+    /// The peers that acknowledged the leave, sorted. They consider this node Gone.
     pub confirmed: Vec<NodeId>,
     /// The members that did not acknowledge it, sorted. They find out by gossip, or when the grace period ends.
     pub unconfirmed: Vec<NodeId>,

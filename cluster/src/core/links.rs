@@ -116,7 +116,7 @@ impl Core {
         }
     }
 
-    /// Handles a peer's goodbye. The connection stays open until the acknowledgment is sent.
+    /// Handles a peer's leave frame. The connection stays open until the acknowledgment is sent.
     pub fn handle_goodbye(&mut self, now: Duration, link: &Link) {
         self.now = self.now.max(now);
         link.confirm_goodbye();

@@ -1,13 +1,13 @@
 //! The membership state machine: which nodes this node considers Up, Down and Gone.
 //!
 //! A member is alive while gossip reports it or its link delivers data. The inputs are gossip's live set, evidence from
-//! links (a handshake, data, a goodbye) and the time. The outputs are [`MembershipEvent`]s. The shells handle gossip,
+//! links (a handshake, data, a leave) and the time. The outputs are [`MembershipEvent`]s. The shells handle gossip,
 //! sockets and timers. Each incarnation moves from Up to Down, and from there to Up or Gone. Invariants, which tests
 //! cite by number:
 //! 1. a Gone incarnation never returns, for as long as the fence remembers it;
 //! 2. each name has at most one incarnation that is not Gone, and it is the highest that was seen;
 //! 3. a member is announced Gone only once, and only after it was announced Up;
-//! 4. suspicion only leads to Down; Gone requires the grace period *while this node runs*, a goodbye or a successor.
+//! 4. suspicion only leads to Down; Gone requires the grace period *while this node runs*, a leave or a successor.
 //!
 //! In invariant 4, a pause of this process does not count, because the process received nothing during it. After a
 //! pause, it suspects no other node until it has been running again for a while.
@@ -483,7 +483,7 @@ mod tests {
     use MembershipEvent::{Down, Gone, Superseded, Up};
 
     #[test]
-    fn a_member_comes_goes_down_and_returns() {
+    fn a_member_goes_up_down_and_up_again() {
         let mut world = World::new();
         let b = member("b", 1);
         assert_eq!(world.see(&[member("me", 5), b.clone()]), [Up(b.clone())]);
@@ -493,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_gossip_has_lost_lives_while_something_comes_from_it() {
+    fn a_member_missing_from_gossip_stays_up_while_its_link_delivers_data() {
         let mut world = World::new();
         let b = member("b", 1);
         assert_eq!(world.see(std::slice::from_ref(&b)), [Up(b.clone())]);
@@ -514,7 +514,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_is_down_for_the_grace_time_is_gone_and_never_returns() {
+    fn a_member_that_is_down_for_the_grace_period_is_gone_and_never_returns() {
         let mut world = World::new();
         let b = member("b", 1);
         world.see(std::slice::from_ref(&b));
@@ -531,7 +531,7 @@ mod tests {
 
     /// A seed that restarts after a long time must be found before it continues alone.
     #[test]
-    fn who_is_down_and_seeds_that_are_missing_are_greeted_whoever_is_gone() {
+    fn down_members_and_missing_seeds_are_contacted_even_if_the_seed_is_gone() {
         let mut world = World::new();
         let (up, down, gone) = (member("b", 1), member("c", 2), member("d", 3));
         world.see(&[up.clone(), down.clone(), gone.clone()]);
@@ -543,7 +543,7 @@ mod tests {
     }
 
     #[test]
-    fn about_two_nodes_greet_a_missing_seed_in_a_round_however_many_there_are() {
+    fn about_two_nodes_contact_a_missing_seed_per_round_at_any_cluster_size() {
         let mut rng = SmallRng::seed_from_u64(1);
         for nodes in [3_u64, 30, 300] {
             let mut world = World::new();
@@ -556,7 +556,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_that_this_process_was_stopped_does_not_count_as_grace() {
+    fn a_pause_of_this_process_does_not_count_towards_the_grace_period() {
         let mut world = World::new();
         let b = member("b", 1);
         world.see(std::slice::from_ref(&b));
@@ -590,24 +590,24 @@ mod tests {
         world.core.handle_declared_gone(c.origin(), GoneReason::GraceOver);
         assert_eq!(world.events(), [Gone(b.clone(), GoneReason::GraceOver)]);
         assert_eq!(world.see(&[b.clone(), c.clone()]), []);
-        assert_eq!(world.core.returned().collect::<Vec<_>>(), [&b, &c], "both have to be told");
+        assert_eq!(world.core.returned().collect::<Vec<_>>(), [&b, &c], "both must be notified");
     }
 
     /// A node whose clock was set back must not be excluded until its former incarnation's grace period ends.
     #[test]
-    fn an_incarnation_that_is_too_low_is_told_once_the_higher_one_is_not_up() {
+    fn a_stale_incarnation_is_notified_once_the_higher_one_is_not_up() {
         let mut world = World::new();
         let (low, high) = (member("b", 1), member("b", 2));
         world.see(std::slice::from_ref(&high));
         assert_eq!(world.see(&[low.clone(), high.clone()]), []);
-        assert_eq!(world.core.returned().count(), 0, "it may be history");
+        assert_eq!(world.core.returned().count(), 0, "it may be stale gossip");
         assert_eq!(world.see(std::slice::from_ref(&low)), [Down(high.clone())]);
         assert_eq!(world.core.returned().collect::<Vec<_>>(), [&low]);
-        assert_eq!(world.core.highest(&low.node), Some(high.incarnation), "what it has to be above");
+        assert_eq!(world.core.highest(&low.node), Some(high.incarnation), "the incarnation to exceed");
     }
 
     #[test]
-    fn a_goodbye_is_gone_at_once_also_when_only_gossip_tells() {
+    fn a_member_that_leaves_is_gone_immediately_even_if_only_gossip_reports_it() {
         let mut world = World::new();
         let (b, c) = (member("b", 1), member("c", 1));
         world.see(&[b.clone(), c.clone()]);
@@ -620,12 +620,12 @@ mod tests {
         assert_eq!(world.events(), [Gone(c, GoneReason::Left)]);
         let stranger = [Sighting { member: member("d", 1), left: true, broken_links: None, version: None }];
         world.core.handle_live(world.now, &stranger);
-        assert_eq!(world.events(), [], "who was never Up is never announced Gone");
+        assert_eq!(world.events(), [], "a node that was never Up is not announced Gone");
     }
 
     /// As when a laptop is suspended: the other nodes were paused too, and are silent until they resume.
     #[test]
-    fn a_process_that_was_stopped_suspects_nobody_before_it_has_listened_again() {
+    fn no_member_is_suspected_immediately_after_a_pause() {
         let mut world = World::new();
         let [b, c] = [member("b", 1), member("c", 1)];
         world.see(&[b.clone(), c.clone()]);
@@ -647,7 +647,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_of_gossip_suspects_nobody_until_it_had_time() {
+    fn no_member_is_suspected_immediately_after_a_gossip_restart() {
         let mut world = World::new();
         let b = member("b", 1);
         world.see(std::slice::from_ref(&b));
@@ -659,7 +659,7 @@ mod tests {
 
     /// Gossip that has seen no other node reports no change, so a member that died meanwhile would stay Up forever.
     #[test]
-    fn who_is_never_seen_after_a_restart_of_gossip_is_down_once_it_had_time() {
+    fn a_member_not_seen_after_a_gossip_restart_is_down_after_the_contact_window() {
         let mut world = World::new();
         let b = member("b", 1);
         world.see(std::slice::from_ref(&b));
@@ -668,7 +668,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_namesake_elsewhere_supersedes_this_node_once_but_its_own_shadow_does_not() {
+    fn a_newer_duplicate_supersedes_this_node_once_and_only_from_another_address() {
         let mut world = World::new();
         let mut shadow = member("me", 9);
         shadow.addr = member("me", 5).addr;
@@ -679,7 +679,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fence_forgets_the_oldest_at_its_cap() {
+    fn a_full_fence_evicts_its_oldest_origin() {
         let mut fence = Fence::default();
         for incarnation in 0..=MAX_FENCED as u64 {
             fence.insert(&member("b", incarnation));
@@ -744,7 +744,7 @@ mod tests {
                             prop_assert!(announced.remove(&member).is_some(), "invariant 3");
                             prop_assert!(gone.insert(member), "invariant 3");
                         }
-                        Superseded(_) => prop_assert!(false, "nobody has our name here"),
+                        Superseded(_) => prop_assert!(false, "no other node has this name"),
                     }
                 }
                 let names: BTreeSet<&NodeId> = announced.keys().map(|member| &member.node).collect();

@@ -1,7 +1,7 @@
 //! The cluster protocol core: a state machine without IO that tracks which nodes are alive, which are linked, and which
 //! must be dialed and when.
 //!
-//! Its inputs are gossip, call outcomes, hellos, link failures and time. Its outputs are actions for the shell. After
+//! Its inputs are gossip, dial results, hellos, link failures and time. Its outputs are actions for the shell. After
 //! each input, the shell polls outputs until there are none, and calls the core again at [`Core::next_wake`]. The core
 //! opens no socket and reads no clock: production drives it from [`net`](crate::net), and a simulation from its own
 //! network.
@@ -76,7 +76,7 @@ pub enum Output {
     },
     /// Connect to an address and perform the handshake, then call [`Core::handle_called`].
     Call {
-        /// The call's number.
+        /// The dial's number.
         number: u64,
         /// The address.
         to: SocketAddr,

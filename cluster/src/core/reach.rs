@@ -228,21 +228,21 @@ mod tests {
     }
 
     #[test]
-    fn the_host_whose_streams_are_blocked_goes_and_not_those_that_it_accuses() {
+    fn the_host_with_blocked_tcp_is_excluded_and_not_the_nodes_it_reports() {
         assert_eq!(out(&[&[], &[], &[]]), []);
         assert_eq!(out(&[&[1, 2, 3], &[0], &[0], &[0]]), [0]);
-        assert_eq!(out(&[&[1, 2, 3], &[], &[], &[]]), [0], "it alone says so");
-        assert_eq!(out(&[&[], &[0], &[0], &[0]]), [0], "all others say so");
+        assert_eq!(out(&[&[1, 2, 3], &[], &[], &[]]), [0], "only the blocked host reports it");
+        assert_eq!(out(&[&[], &[0], &[0], &[0]]), [0], "all other nodes report it");
     }
 
     #[test]
-    fn of_two_that_cannot_reach_each_other_the_one_that_started_last_goes() {
+    fn the_younger_of_two_mutually_unreachable_nodes_is_excluded() {
         assert_eq!(out(&[&[1], &[0], &[]]), [1]);
         assert_eq!(out(&[&[], &[2], &[], &[4], &[]]), [4, 2], "two pairs");
     }
 
     #[test]
-    fn a_link_is_broken_after_a_while_and_mended_after_another() {
+    fn a_link_counts_as_broken_and_as_repaired_only_after_a_delay() {
         let second = Duration::from_secs(1);
         let config = ClusterConfig::new(NodeId::new("a").unwrap(), ([10, 0, 0, 1], 1).into());
         let mut link = Watched::new(Duration::ZERO);
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_that_was_lost_in_a_pause_gets_time_to_be_made_again() {
+    fn a_link_lost_during_a_pause_gets_time_to_reconnect() {
         let config = ClusterConfig::new(NodeId::new("a").unwrap(), ([127, 0, 0, 1], 1).into());
         let mut link = Watched { heard: Some(Duration::ZERO), ..Watched::new(Duration::ZERO) };
         for (second, is_broken) in [(0, false), (6, false), (7, false), (8, false), (9, false), (10, true)] {
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn the_link_with_a_node_whose_heart_has_stopped_is_not_broken() {
+    fn the_link_to_a_node_without_gossip_heartbeats_does_not_count_as_broken() {
         let config = ClusterConfig::new(NodeId::new("a").unwrap(), ([127, 0, 0, 1], 1).into());
         for (last_beat, is_broken) in [(1, false), (5, true)] {
             let (heard, beat) = (Some(Duration::ZERO), Some((1, Duration::from_secs(last_beat))));

@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_comes_and_goes_gets_a_few_lines_a_minute() {
+    fn log_lines_about_a_flapping_node_are_rate_limited() {
         let (mut told, member) = flapping();
         let mut said = 0;
         for second in 0..600 {
@@ -207,11 +207,11 @@ mod tests {
         }
         assert_eq!(said, 10 * LINES_A_MINUTE);
         told.change(Duration::from_secs(599), &member, Level::Warning, format_args!("b is silent"));
-        assert_eq!(told.of[&member.node].withheld, 0, "its death is said all the same");
+        assert_eq!(told.of[&member.node].withheld, 0, "the first warning is always logged");
     }
 
     #[test]
-    fn links_that_break_now_and_then_have_no_cause() {
+    fn only_frequent_link_failures_cause_a_warning() {
         let (mut told, member) = flapping();
         for (minute, is_told) in [(0, false), (4, false), (8, false), (9, false), (10, true)] {
             told.silent_from_the_start(Duration::from_mins(minute), &member);

@@ -98,7 +98,7 @@ mod tests {
     use crate::link::handshake::{PREFIX_BYTES, decode_prefix};
 
     #[test]
-    fn the_bytes_on_the_wire_stay() {
+    fn the_wire_format_is_stable() {
         let bytes = encode(&Role::Client { cluster: "demo".into() });
         assert_eq!(bytes, *b"\x89hdcnt\r\n\x65\0\x65\0\x07\0\x01\x00\x04demo");
         let (prefix, body) = bytes.split_first_chunk::<PREFIX_BYTES>().unwrap();
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn no_version_is_spoken_by_clients_and_by_nodes() {
+    fn client_and_node_protocol_versions_do_not_overlap() {
         assert_eq!(VERSIONS.common(Versions::OURS), None);
     }
 }

@@ -12,7 +12,7 @@ use crate::clock::{ClockStatus, Correction, WallMs};
 /// The traffic class of a frame. Order is preserved within a class, but not between classes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Class {
-    /// Heartbeats and goodbye frames, internal to this crate.
+    /// Heartbeats and leave frames, internal to this crate.
     Control,
     /// Operations, subscription interest and messages, in one ordered stream.
     Stream,
@@ -36,7 +36,7 @@ pub enum ControlFrame {
     Heartbeat,
     /// The sender is leaving gracefully, and sends nothing after this.
     Goodbye,
-    /// The sender acknowledges a goodbye.
+    /// The sender acknowledges a leave.
     GoodbyeConfirmed,
     /// A heartbeat that also requests the peer's time. It carries a number chosen by the sender. Requires
     /// [`PROTOCOL_WITH_PINGS`](super::handshake::PROTOCOL_WITH_PINGS) or later.
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_taken_at_the_limit_and_refused_one_byte_past_it() {
+    fn a_frame_is_accepted_at_the_limit_and_refused_one_byte_past_it() {
         for (payload, fits) in [(99, true), (100, false)] {
             let mut bytes = Vec::new();
             encode(Class::Stream, &vec![0; payload], &mut bytes);
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_frame_an_unknown_class_and_an_unknown_control_frame_are_named() {
+    fn empty_frames_unknown_classes_and_unknown_control_frames_have_specific_errors() {
         let table: [(&[u8], FrameError); 2] =
             [(&[0, 0, 0, 0], FrameError::Empty), (&[1, 0, 0, 0, 9], FrameError::UnknownClass { byte: 9 })];
         for (bytes, expected) in table {
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn control_frames_are_read_as_written() {
+    fn control_frames_round_trip() {
         for frame in [ControlFrame::Heartbeat, ControlFrame::Goodbye, ControlFrame::GoodbyeConfirmed] {
             assert_eq!(ControlFrame::parse(&frame.payload()), Ok(frame));
         }
@@ -303,7 +303,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn frames_come_out_as_they_went_in_however_the_bytes_are_chunked(
+        fn frames_round_trip_however_the_bytes_are_chunked(
             frames in proptest::collection::vec((any_class(), proptest::collection::vec(any::<u8>(), 0..200)), 0..20),
             cuts in proptest::collection::vec(1_usize..60, 1..50),
         ) {

@@ -408,13 +408,13 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_of_the_same_cluster_is_taken() {
+    fn a_new_node_of_the_same_cluster_is_accepted() {
         assert_eq!(verdict(&hello(member("b", 1, 2), Intent::Join), |_| ()), Ok(()));
         assert_eq!(verdict(&hello(member("b", 1, 2), Intent::Link), |_| ()), Ok(()));
     }
 
     #[test]
-    fn another_cluster_is_refused_before_anything_else_is_looked_at() {
+    fn the_cluster_name_is_checked_first() {
         let mut other = hello(member("me", 9, 2), Intent::Join);
         other.cluster = "prod".into();
         assert_eq!(
@@ -437,13 +437,13 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_dials_itself_is_told_so_and_a_namesake_of_the_acceptor_is_refused() {
+    fn a_self_dial_and_a_dialer_with_the_acceptors_name_get_different_refusals() {
         assert_eq!(verdict(&hello(member("me", 5, 1), Intent::Join), |_| ()), Err(Refusal::Yourself));
         assert!(matches!(verdict(&hello(member("me", 6, 2), Intent::Join), |_| ()), Err(Refusal::NameInUse { .. })));
     }
 
     #[test]
-    fn a_live_namesake_bars_the_way_in_but_not_the_links_of_a_newer_one() {
+    fn a_live_duplicate_blocks_joining_but_not_the_links_of_a_newer_incarnation() {
         let older = member("b", 3, 7);
         let namesake = |known: &mut Knowledge| {
             known.live_namesake = Some(older.clone());
@@ -469,13 +469,13 @@ mod tests {
     }
 
     #[test]
-    fn a_full_cluster_takes_nobody_new() {
+    fn a_full_cluster_refuses_new_nodes() {
         let stranger = hello(member("b", 3, 7), Intent::Join);
         assert_eq!(verdict(&stranger, |known| known.has_room = false), Err(Refusal::ClusterFull));
     }
 
     #[test]
-    fn the_wrong_node_says_who_it_is() {
+    fn an_acceptor_that_is_not_the_expected_node_refuses() {
         let mut dialled = hello(member("b", 3, 7), Intent::Link);
         dialled.expected = Some(NodeId::new("c").unwrap());
         assert!(matches!(verdict(&dialled, |_| ()), Err(Refusal::NotYou { .. })));
@@ -491,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_read_as_written_and_stay_under_the_limit() {
+    fn the_largest_hello_round_trips_and_stays_under_the_limit() {
         let longest = Hello {
             cluster: "x".repeat(MAX_CLUSTER_NAME_BYTES),
             alike: (0..MAX_ALIKE).map(|n| (format!("{n:032}"), "v".repeat(MAX_ALIKE_BYTES))).collect(),
@@ -508,7 +508,7 @@ mod tests {
     }
 
     #[test]
-    fn other_protocols_are_told_from_their_first_bytes() {
+    fn other_protocols_are_detected_from_their_first_bytes() {
         for garbage in [&b"GET / HTTP/1.1\r\n"[..], &b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03\0\0\0\0"[..]] {
             let prefix = garbage.first_chunk::<PREFIX_BYTES>().unwrap();
             assert_eq!(decode_prefix(prefix), Err(HandshakeError::NotOurs));

@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn callers_write_while_the_link_is_idle_and_leave_a_burst_to_the_node() {
+    fn direct_writes_work_on_an_idle_link_but_not_during_a_burst() {
         let (line, (near, mut far)) = (Line::default(), duplex(1000));
         assert!(!writes(&line, 1));
         let mut lent = Box::pin(line.lend(Box::pin(near)));
@@ -149,7 +149,7 @@ mod tests {
         assert_eq!([2, 2, 3].map(|at| writes(&line, at)), [true, false, true]);
         line.heard();
         assert!(writes(&line, 3));
-        assert!(!writes(&line, 1000), "the loan has run out");
+        assert!(!writes(&line, 1000), "the loan has expired");
         line.shut();
         assert!(!writes(&line, 4));
         drop(lent);
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_socket_refuses_goes_to_the_task_and_nothing_passes_it() {
+    fn unsent_bytes_go_to_the_links_task_and_are_not_overtaken() {
         let (line, (near, _far)) = (Line::default(), duplex(12));
         let mut lent = Box::pin(line.lend(Box::pin(near)));
         assert!((&mut lent).now_or_never().is_none());

@@ -195,12 +195,12 @@ impl Link {
         }
     }
 
-    /// Records that the peer has acknowledged this node's goodbye, or has sent its own.
+    /// Records that the peer has acknowledged this node's leave frame, or has sent its own.
     pub fn confirm_goodbye(&self) {
         self.shared.goodbye_confirmed.set(true);
     }
 
-    /// Whether the peer has acknowledged this node's goodbye, or has sent its own.
+    /// Whether the peer has acknowledged this node's leave frame, or has sent its own.
     pub fn goodbye_confirmed(&self) -> bool {
         self.shared.goodbye_confirmed.get()
     }

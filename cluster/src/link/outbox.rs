@@ -3,8 +3,8 @@
 //! Control frames are sent first, then stream, then bulk. After a megabyte of stream frames one bulk frame is sent, so
 //! that a busy cluster does not starve a peer that is catching up. Invariants: a class accepts a frame only while it
 //! holds less than its capacity, so the last frame may exceed the capacity and any valid frame can be sent; a class
-//! that refused a frame reports exactly once that it has drained below half its capacity; a goodbye follows everything
-//! that was queued before it.
+//! that refused a frame reports exactly once that it has drained below half its capacity; a leave frame follows
+//! everything that was queued before it.
 //!
 //! A queue of a few megabytes keeps a fast link busy, but on a slow link it delays every later frame. Low-priority
 //! frames are therefore queued only while the stream is [below its low watermark](Outbox::is_calm).
@@ -34,7 +34,7 @@ pub struct Outbox {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum OutboxState {
     Open,
-    /// Accepts only control frames. The goodbye is sent after all queued frames.
+    /// Accepts only control frames. The leave frame is sent after all queued frames.
     SayingGoodbye,
     /// Accepts no frames. The queued frames are sent, and then the connection ends.
     Finishing,
@@ -100,7 +100,7 @@ impl Outbox {
         }
     }
 
-    /// Stops accepting frames, and sends a goodbye after the queued ones.
+    /// Stops accepting frames, and sends a leave frame after the queued ones.
     pub fn say_goodbye(&mut self) {
         if self.state == OutboxState::Open {
             self.state = OutboxState::SayingGoodbye;
@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_stream_leaves_bulk_its_turn() {
+    fn a_busy_stream_does_not_starve_bulk() {
         let mut outbox = Outbox::new(1_000, 64 << 20, 1_000);
         outbox.push(Class::Bulk, payload(1)).unwrap();
         for _ in 0..40 {
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_is_taken_below_the_cap_and_refused_at_it() {
+    fn a_frame_is_accepted_below_the_capacity_and_refused_at_it() {
         let mut outbox = outbox();
         outbox.push(Class::Stream, payload(1_000 - HEADER_BYTES - 1)).unwrap();
         assert!(outbox.has_room(Class::Stream));
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_class_that_refused_announces_once_that_it_fell_under_half_its_cap() {
+    fn a_full_class_reports_writable_once_when_it_drains_below_half() {
         let mut outbox = outbox();
         for _ in 0..4 {
             outbox.push(Class::Stream, payload(250)).unwrap();
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_that_was_not_calm_announces_once_that_it_is() {
+    fn a_stream_above_its_low_watermark_reports_writable_once_when_it_drains() {
         let mut outbox = Outbox::new(1_000, 4 * CALM_BYTES, 1_000);
         assert!(outbox.is_calm());
         for _ in 0..4 {
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn a_goodbye_comes_after_all_that_was_queued_and_nothing_follows_it() {
+    fn the_leave_frame_follows_all_queued_frames_and_is_the_last() {
         let mut outbox = outbox();
         outbox.push(Class::Bulk, payload(1)).unwrap();
         outbox.say_goodbye();

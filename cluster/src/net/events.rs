@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_silenced_gate_lets_a_waiting_sender_go() {
+    async fn muting_releases_a_waiting_sender() {
         let (gate, _receiver) = EventGate::new();
         for n in 0..MAX_QUEUED_EVENTS {
             gate.send(frame(n)).await;

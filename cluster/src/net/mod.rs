@@ -39,7 +39,7 @@ impl World {
     }
 
     /// Returns the operating system's network and clock, with a random seed.
-    #[allow(clippy::disallowed_methods)] // the real world is where randomness comes from
+    #[allow(clippy::disallowed_methods)] // the production source of randomness
     pub fn real() -> Self {
         Self { network: Arc::new(TokioNetwork), clock: Arc::new(SystemClock), rng_seed: rand::random() }
     }

@@ -2,7 +2,7 @@
 //!
 //! The reader and the writer are separate tasks, so that neither starves the other. The writer batches queued frames
 //! into one write. The reader decodes all frames of each read and waits when the layer above falls behind, which
-//! applies TCP backpressure to the peer. The session makes no decisions: frames and goodbyes go to the hub, and the hub
+//! applies TCP backpressure to the peer. The session makes no decisions: frames and leaves go to the hub, and the hub
 //! stops a link through its handle.
 
 use std::io;
@@ -29,7 +29,7 @@ const WRITE_BYTES: usize = 128 << 10;
 /// A payload of at least this size is written directly instead of being copied into the batch.
 const LARGE_PAYLOAD_BYTES: usize = 64 << 10;
 
-/// The timeout for sending the acknowledgment of a goodbye.
+/// The timeout for sending the acknowledgment of a leave frame.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
 enum End {
@@ -99,7 +99,7 @@ async fn read(hub: &Rc<Hub>, link: &Link, mut reader: ReadHalf<Box<dyn Stream>>)
     }
 }
 
-/// Delivers the received frames. Returns whether the peer sent a goodbye.
+/// Delivers the received frames. Returns whether the peer sent a leave frame.
 async fn deliver(hub: &Rc<Hub>, link: &Link, decoder: &mut FrameDecoder) -> Result<bool, FrameError> {
     let from = link.peer().origin();
     while let Some((class, payload)) = decoder.next_frame()? {

@@ -69,7 +69,7 @@ impl Datagrams for SealedDatagrams {
 }
 
 impl Seal {
-    #[allow(clippy::disallowed_methods)] // a nonce must not come twice, whatever the seed
+    #[allow(clippy::disallowed_methods)] // a nonce must never repeat, whatever the seed
     pub(super) fn seal(&self, bytes: &[u8]) -> Result<Vec<u8>, chacha20poly1305::aead::Error> {
         let nonce: [u8; NONCE_BYTES] = rand::random();
         let keys = self.keyring.keys();

@@ -48,7 +48,7 @@ async fn talk(ours: &Seal, theirs: &Seal) -> [Result<Vec<u8>, String>; 2] {
 }
 
 #[test]
-fn a_key_has_a_fingerprint_of_its_own() {
+fn each_key_has_a_stable_and_distinct_fingerprint() {
     let [one, other] = [Key::generate(), Key::generate()];
     assert_eq!(one.fingerprint(), one.to_base64().parse::<Key>().unwrap().fingerprint());
     assert_ne!(one.fingerprint(), other.fingerprint());
@@ -68,7 +68,7 @@ fn a_key_is_32_bytes_in_base64_and_is_not_shown() {
 }
 
 #[tokio::test]
-async fn two_with_a_common_key_talk_whichever_of_theirs_it_is() {
+async fn the_acceptor_can_use_any_of_its_keys() {
     let (old, new) = (key(1), key(2));
     for theirs in [&[&old][..], &[&new, &old], &[&old, &new]] {
         let said = talk(&seal(&[&old], KeyMode::Require, "a"), &seal(theirs, KeyMode::Require, "a")).await;
@@ -77,7 +77,7 @@ async fn two_with_a_common_key_talk_whichever_of_theirs_it_is() {
 }
 
 #[tokio::test]
-async fn another_key_and_another_cluster_are_refused_in_words_on_both_sides() {
+async fn another_key_or_cluster_is_refused_with_an_explanation_on_both_sides() {
     let ours = seal(&[&key(1)], KeyMode::Require, "a");
     for theirs in [seal(&[&key(2)], KeyMode::Require, "a"), seal(&[&key(1)], KeyMode::Require, "b")] {
         let [dialled, accepted] = talk(&ours, &theirs).await;
@@ -87,7 +87,7 @@ async fn another_key_and_another_cluster_are_refused_in_words_on_both_sides() {
 }
 
 #[tokio::test]
-async fn who_has_no_key_is_refused_unless_the_fleet_is_getting_its_first() {
+async fn a_plaintext_connection_is_refused_only_in_require_mode() {
     let hello = frame_of_a_node();
     for (mode, is_taken) in [(KeyMode::Accept, true), (KeyMode::Send, true), (KeyMode::Require, false)] {
         let (mut here, there) = duplex(1 << 16);
@@ -118,7 +118,7 @@ fn frame_of_a_node() -> Vec<u8> {
 
 /// The second message of a recorded handshake belongs to that handshake only, so replaying the first gains nothing.
 #[tokio::test]
-async fn a_recorded_connection_that_is_sent_again_says_nothing() {
+async fn a_replayed_connection_delivers_no_data() {
     let seal = seal(&[&key(1)], KeyMode::Require, "a");
     let (here, mut wire) = duplex(1 << 16);
     let (mut wire_on, there) = duplex(1 << 16);
@@ -159,11 +159,11 @@ async fn a_recorded_connection_that_is_sent_again_says_nothing() {
 }
 
 #[test]
-fn datagrams_open_with_each_key_of_their_cluster_and_with_no_other() {
+fn datagrams_decrypt_only_with_the_right_key_and_cluster_name() {
     let (old, new) = (key(1), key(2));
     let ours = seal(&[&new, &old], KeyMode::Require, "a");
     let sealed = ours.seal(b"gossip").unwrap();
-    assert_ne!(sealed, ours.seal(b"gossip").unwrap(), "no nonce comes twice");
+    assert_ne!(sealed, ours.seal(b"gossip").unwrap(), "nonces are not reused");
     assert_eq!(seal(&[&old, &new], KeyMode::Require, "a").open(&sealed), Some(b"gossip".to_vec()));
     assert_eq!(seal(&[&old], KeyMode::Require, "a").open(&sealed), None);
     assert_eq!(seal(&[&new], KeyMode::Require, "b").open(&sealed), None);
@@ -211,7 +211,7 @@ fn read(bytes: &[u8], mut stream: SealedStream, mut wire: DuplexStream) -> (Vec<
 
 proptest! {
     #[test]
-    fn what_is_written_is_read_however_it_is_cut(
+    fn data_round_trips_however_the_writes_are_split(
         parts in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..3000), 0..8),
         large in 0_usize..300_000,
     ) {
@@ -224,7 +224,7 @@ proptest! {
     /// If a frame is altered, truncated, replayed, dropped or reordered, the data before it is read and the connection
     /// then ends.
     #[test]
-    fn frames_that_are_not_as_they_were_written_end_the_connection(
+    fn tampered_frames_end_the_connection(
         count in 2_usize..6, which in any::<prop::sample::Index>(), at in any::<prop::sample::Index>(), kind in 0..5,
     ) {
         let seal = seal(&[&key(1)], KeyMode::Require, "a");
@@ -252,7 +252,7 @@ proptest! {
     }
 
     #[test]
-    fn noise_does_no_harm(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+    fn random_bytes_are_rejected(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
         let seal = seal(&[&key(1)], KeyMode::Require, "a");
         prop_assert_eq!(seal.open(&bytes), None);
         let (mut here, there) = duplex(1 << 16);

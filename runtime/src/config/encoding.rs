@@ -31,7 +31,7 @@ mod tests {
     }
 
     #[test]
-    fn what_windows_saves_is_read() {
+    fn utf_8_and_utf_16_with_a_byte_order_mark_are_decoded() {
         let with_mark = format!("\u{feff}{TEXT}").into_bytes();
         for bytes in [TEXT.into(), with_mark, utf16_of(u16::to_le_bytes), utf16_of(u16::to_be_bytes)] {
             assert_eq!(decode(&bytes).as_deref(), Some(TEXT), "{bytes:x?}");

@@ -24,7 +24,7 @@ pub(super) fn read(file: &str) -> Result<Vec<Key>, String> {
 }
 
 /// Polls the file and replaces the keys in the keyring whenever it changes.
-#[allow(clippy::disallowed_methods)] // no simulation has a file
+#[allow(clippy::disallowed_methods)] // simulations have no key file
 pub(crate) async fn follow(node: NodeId, file: String, keyring: Arc<Keyring>) {
     let mut told = read(&file);
     warn_if_public(&node, &file);

@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_key_is_told_with_file_line_and_the_nearest_key() {
+    fn an_unknown_key_is_reported_with_file_line_and_the_nearest_key() {
         let table = [
             ("name = \"a\"\nsedes = []", "h.toml, line 2: there is no setting `sedes`; did you mean `seeds`?"),
             (
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_value_is_told_with_file_and_line() {
+    fn a_bad_value_is_reported_with_file_and_line() {
         let table = [
             (
                 "join_timeout = 10",
@@ -315,13 +315,13 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_not_there_is_told_by_name() {
+    fn a_missing_file_is_reported_by_name() {
         let told = Layers::new().file("no-such-file.toml").unwrap_err().to_string();
         assert!(told.starts_with("cannot read the configuration file no-such-file.toml: "), "{told}");
     }
 
     #[test]
-    fn a_file_that_windows_saved_as_utf_16_is_read_and_one_in_a_code_page_is_refused_by_name() {
+    fn a_utf_16_file_is_read_and_a_legacy_code_page_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("h.toml");
         let utf16 = "\u{feff}name = \"a\"\r\ncluster = \"arena\"\r\n".encode_utf16().flat_map(u16::to_le_bytes);
@@ -355,13 +355,13 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_variable_is_told_with_the_nearest() {
+    fn an_unknown_variable_is_reported_with_the_nearest_name() {
         let told = from_environment(&[("HEADCOUNT_SEED", "a:1")]).unwrap_err().to_string();
         assert_eq!(told, "environment: there is no variable `HEADCOUNT_SEED`; did you mean `HEADCOUNT_SEEDS`?");
     }
 
     #[test]
-    fn no_node_is_without_a_key_because_a_variable_came_out_empty() {
+    fn an_empty_keys_variable_is_an_error() {
         for keys in ["", " "] {
             let told = from_environment(&[("HEADCOUNT_KEYS", keys)]).unwrap_err().to_string();
             assert!(told.starts_with("HEADCOUNT_KEYS: setting `keys` is empty"), "{told}");
@@ -369,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mistake_that_only_shows_in_the_whole_is_told_at_its_source() {
+    fn an_error_in_final_validation_names_the_source_of_the_value() {
         let told = from_environment(&[("HEADCOUNT_DETECTION_TIME", "1ms")]).unwrap_err().to_string();
         assert!(
             told.starts_with("HEADCOUNT_DETECTION_TIME: setting `detection_time` is 1ms, but must be 400ms to 20s")
@@ -379,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_are_above_the_environment_and_that_above_the_file() {
+    fn flags_override_the_environment_which_overrides_the_file() {
         let layers = || {
             Layers::new()
                 .text("h.toml", "name = \"file\"\ncluster = \"file\"\nlisten = \"127.0.0.1:1\"")
@@ -398,7 +398,7 @@ mod tests {
 
     #[test]
     #[cfg(unix)]
-    fn a_variable_that_is_not_text_is_an_error_and_no_panic() {
+    fn a_variable_that_is_not_utf_8_is_an_error() {
         use std::os::unix::ffi::OsStringExt as _;
         let value = OsString::from_vec(vec![0xff]);
         let told = Layers::new().environment([("HEADCOUNT_NAME".into(), value)]).unwrap_err().to_string();

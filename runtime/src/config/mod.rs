@@ -567,7 +567,7 @@ mod tests {
     }
 
     #[test]
-    fn peers_reach_a_node_at_its_own_port_unless_another_is_told() {
+    fn the_bound_port_is_advertised_unless_another_is_configured() {
         let table = [
             ("127.0.0.1:7946-7955", None, "127.0.0.1:0"),
             ("0.0.0.0:7946-7955", Some("10.0.0.5"), "10.0.0.5:0"),
@@ -584,7 +584,7 @@ mod tests {
 
     #[test]
     #[cfg(feature = "http")]
-    fn all_addresses_are_those_of_ipv6_too_where_peers_are_told_one() {
+    fn a_wildcard_listen_address_becomes_ipv6_if_the_advertised_address_is() {
         for (advertise, all) in [("fd00::1", "::"), ("[fd00::1]:1", "::"), ("10.0.0.5", "0.0.0.0")] {
             let [advertise, http, http_token] = [advertise, "0.0.0.0:2", "0123456789abcdef"].map(|it| Some(it.into()));
             let config = Config { listen: "0.0.0.0:1".into(), advertise, http, http_token, ..Config::default() };
@@ -594,21 +594,21 @@ mod tests {
     }
 
     #[test]
-    fn a_key_in_the_place_of_its_file_is_not_shown() {
+    fn a_key_given_as_keys_file_is_redacted() {
         let key = Key::generate().to_base64();
         let error = Config { keys_file: Some(key.clone()), ..Config::default() }.keys_in_use().unwrap_err();
         assert!(!error.to_string().contains(&key), "{error}");
     }
 
     #[test]
-    fn what_means_nothing_over_a_redis_is_told() {
+    fn settings_without_effect_on_the_redis_backend_are_listed() {
         let token = Some("0123456789abcdef".to_owned());
         let config = Config { http_token: token, name: Some("a".to_owned()), ..Config::default() };
         assert_eq!(config.idle_over_redis(), ["http_token"]);
     }
 
     #[test]
-    fn a_mistake_is_told_by_the_setting_it_is_in() {
+    fn each_validation_error_names_its_setting() {
         type Break = fn(&mut Config);
         let table: [(&str, Break); 23] = [
             ("name", |c| c.name = Some("with space".into())),
@@ -657,7 +657,7 @@ mod tests {
     }
 
     #[test]
-    fn the_presence_layer_keeps_hidden_rows_as_long_as_the_cluster_waits() {
+    fn the_presence_layer_uses_the_same_grace_period_as_the_cluster() {
         let config = Config { grace: Duration::from_secs(7), ..Config::default() };
         assert_eq!(config.presence_limits().grace, Duration::from_secs(7));
         assert_eq!(config.cluster_config().unwrap().grace, Duration::from_secs(7));

@@ -29,7 +29,7 @@ mod tests {
     use crate::config::Layers;
 
     #[test]
-    fn what_was_pasted_along_is_named() {
+    fn paste_artifacts_are_identified() {
         for (text, expected) in [
             ("```toml\nname = \"a\"\n```\n", "line 1: this is the code fence"),
             ("name = \"a\"\n```", "line 2: this is the code fence"),
@@ -42,6 +42,6 @@ mod tests {
             let error = Layers::new().text("h.toml", text).unwrap_err().to_string();
             assert!(error.contains(expected), "{text:?}: {error}");
         }
-        assert_eq!(super::trace_in("name \"a\u{a0}\" # b\u{a0}c"), None, "texts and comments may have anything");
+        assert_eq!(super::trace_in("name \"a\u{a0}\" # b\u{a0}c"), None, "strings and comments are not checked");
     }
 }

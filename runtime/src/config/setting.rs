@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bound_is_taken_and_one_past_it_is_refused() {
+    fn a_value_at_the_bound_is_accepted_and_one_past_it_is_refused() {
         let mut config = Config::default();
         config.limits.max_topic_bytes = 64 * KIB;
         assert_eq!(check_ranges(&config), Ok(()));
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn times_need_a_unit() {
+    fn durations_need_a_unit() {
         assert_eq!(time(&words("10s")), Some(Duration::from_secs(10)));
         assert_eq!(time(&words("200ms")), Some(Duration::from_millis(200)));
         assert_eq!(time(&words("1m 30s")), Some(Duration::from_secs(90)));
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn sizes_are_bytes_or_have_a_unit_of_two_s_powers() {
+    fn sizes_are_bytes_or_have_a_binary_unit() {
         assert_eq!(bytes(&Value::Integer(65_536)), Some(65_536));
         assert_eq!(bytes(&words("64KiB")), Some(65_536));
         assert_eq!(bytes(&Value::Text("2 MiB".into())), Some(2 << 20));
@@ -422,6 +422,6 @@ mod tests {
     fn a_list_in_a_variable_is_separated_by_commas() {
         assert_eq!(texts(&words("a:1, b:2,")), Some(vec!["a:1".to_owned(), "b:2".to_owned()]));
         assert_eq!(texts(&words("")), Some(vec![]));
-        assert_eq!(texts(&Value::Text("a:1".into())), None, "in a file a list is a list");
+        assert_eq!(texts(&Value::Text("a:1".into())), None, "a file must use an array");
     }
 }

@@ -121,7 +121,7 @@ impl Folder for SystemFolder {
     }
 }
 
-#[allow(clippy::disallowed_methods)] // a simulation has a folder of its own
+#[allow(clippy::disallowed_methods)] // simulations use their own storage
 async fn aside<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     tokio::task::spawn_blocking(work).await?
 }
@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_that_cannot_be_fsynced_is_no_failure_but_a_broken_disk_is() {
+    fn unsupported_directory_fsync_is_tolerated_but_disk_errors_are_not() {
         let proc = Path::new("/proc");
         assert_eq!(File::open(proc).unwrap().sync_all().unwrap_err().kind(), ErrorKind::InvalidInput);
         sync_names(proc).unwrap();

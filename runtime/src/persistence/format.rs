@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_ends_anywhere_keeps_its_whole_blocks_once_it_is_whole() {
+    fn a_file_truncated_after_its_checkpoint_keeps_its_complete_blocks() {
         let (file, ends) = file();
         for length in 0..=file.len() {
             assert_eq!(sound(&file[..length]), ends.into_iter().rfind(|end| *end <= length), "{length}");
