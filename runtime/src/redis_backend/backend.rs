@@ -32,7 +32,7 @@ impl Belongs {
 }
 
 /// Tracks the connection on which the lease was last verified. A new connection may lead to a Redis with older data, so
-/// no write script runs on it until that server's moments are above all those that this node has seen.
+/// no write script runs on it until that server's sequence numbers are above all those that this node has seen.
 #[derive(Debug, Default)]
 pub(super) struct Met {
     /// The number of the latest verified connection.
@@ -256,16 +256,16 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_written_over_a_connection_before_the_lease_was_looked_at_there() {
+    fn writes_wait_until_the_lease_is_verified_on_their_connection() {
         let verdict = |refusal: Option<(u64, Fault)>, number| {
             let verdict = Met { number: 2, refusal }.may_be_written_over(number);
             verdict.map(|allowed| allowed.is_ok())
         };
         assert_eq!(verdict(None, 2), Some(true));
-        assert_eq!(verdict(None, 3), None, "behind it may be a Redis with older data");
-        assert_eq!(verdict(Some((3, refused("LOADING"))), 3), Some(false), "it says why");
+        assert_eq!(verdict(None, 3), None, "a new connection may reach a Redis with older data");
+        assert_eq!(verdict(Some((3, refused("LOADING"))), 3), Some(false), "the failure is reported");
         assert_eq!(verdict(Some((3, refused("LOADING"))), 4), None);
-        assert_eq!(verdict(Some((3, refused("OOM"))), 3), Some(true), "removals go on");
+        assert_eq!(verdict(Some((3, refused("OOM"))), 3), Some(true), "removals still work");
         assert_eq!(verdict(Some((3, Fault::Lost(String::new()))), 3), None);
     }
 }

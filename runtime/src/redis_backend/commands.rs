@@ -29,8 +29,9 @@ use super::removal::Removal;
 use super::reply;
 use super::scripts::Call;
 
-/// The reply of a write script: its result, the moment of the write (zero if no entry has an owner) and the key's
-/// expiry. For an ephemeral write, it also says whether the key was created, and gives the owner's share of a counter.
+/// The reply of a write script: its result, the sequence number of the write (zero if no entry has an owner) and the
+/// key's expiry. For an ephemeral write, it also says whether the key was created, and gives the owner's share of a
+/// counter.
 struct Written<'a> {
     value: Value,
     moment: i64,
@@ -89,7 +90,7 @@ impl RedisPresence {
         answer.map_err(|fault| self.backend().error(fault))
     }
 
-    /// Runs a script that writes entries for this handle's owner. `takes` names the cached entries that it replaces.
+    /// Runs a script that writes entries for this handle's owner. `replaces` names the cached entries that it replaces.
     async fn write(
         &self,
         key: &[u8],

@@ -46,7 +46,7 @@ const SEARCH: Duration = Duration::from_secs(10);
 /// The connection state.
 #[derive(Debug, Clone)]
 enum Standing {
-    /// Connected. `number` counts the connections made so far.
+    /// Connected. `generation` counts the connections made so far.
     Up { number: u64, connection: Connection },
     /// Disconnected, with the reason.
     Down { number: u64, why: String },
@@ -238,7 +238,7 @@ pub(super) async fn first_connection(dialer: &Dialer, wait: Duration) -> Result<
 struct Mender {
     dialer: Dialer,
     stand: watch::Sender<Standing>,
-    /// The number of the latest connection. `since` is when it opened, and `end` resolves when it closes.
+    /// The number of the latest connection. It opened at `connected_at`, and `closed` resolves when it closes.
     current: u64,
     since: Instant,
     end: BoxFuture<'static, ()>,

@@ -69,7 +69,7 @@ impl Fault {
         }
     }
 
-    /// Converts the fault to the public error. `address` describes the server.
+    /// Converts the fault to the public error. `description` names the server.
     pub(super) fn into_error(self, address: &str) -> Error {
         let message = match self {
             Self::Unreachable { why, waited } => format!(
@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_code_of_a_command_in_a_script_is_read_from_within_the_text() {
+    fn the_inner_error_code_is_extracted_from_a_script_error() {
         let full = "ERR Error running script (call to f_4a2267357833227dd98abdedb8cf24b15a986445): @user_script:1: @user_script: 1: -OOM command \
                     not allowed when used memory > 'maxmemory'.";
         assert_eq!(within_a_script(full), Some(("OOM", "command not allowed when used memory > 'maxmemory'.")));

@@ -59,7 +59,7 @@ pub(super) struct Keeper {
     /// The origin of a pending lease request. Retries reuse it, because the lease may have been granted without the
     /// reply arriving, in which case the node's name is already bound to it.
     drawn: Option<String>,
-    /// The last known epoch of Redis's data. `heard` is the moment of the latest heartbeat.
+    /// The last known epoch of Redis's data. `heartbeat_seq` is the sequence number of the latest heartbeat.
     epoch: String,
     heard: i64,
     /// The number of the latest connection on which a renewal was attempted, whether or not it succeeded.
@@ -513,7 +513,7 @@ fn new_origin() -> String {
 mod tests {
     use super::*;
 
-    /// Whether a keeper with a 9 s lease is healthy after heartbeats 3 s apart, given Redis's clock at each.
+    /// Whether a manager with a 9 s lease is healthy after heartbeats 3 s apart, given Redis's clock at each.
     fn is_healthy_after(clock_ms: &[i64]) -> bool {
         let mut keeper = Keeper::new(Duration::from_secs(9));
         let (now, beat) = (Instant::now(), keeper.beat());
@@ -532,11 +532,11 @@ mod tests {
     }
 
     #[test]
-    fn who_hears_redis_s_clock_jump_may_not_say_who_is_dead() {
+    fn a_redis_clock_jump_suspends_sweeping() {
         assert!(is_healthy_after(&[0, 3000, 6000]));
-        assert!(is_healthy_after(&[0, 3900, 6000]), "an answer may be late");
-        assert!(!is_healthy_after(&[0, 3000, 3_606_000]), "all leases look as if they were over");
-        assert!(!is_healthy_after(&[3_600_000, 3000]), "it went back");
-        assert!(is_healthy_after(&[0, 3_603_000, 3_606_000]), "by then all have been renewed");
+        assert!(is_healthy_after(&[0, 3900, 6000]), "a reply may be late");
+        assert!(!is_healthy_after(&[0, 3000, 3_606_000]), "all leases appear to have expired");
+        assert!(!is_healthy_after(&[3_600_000, 3000]), "the clock went backwards");
+        assert!(is_healthy_after(&[0, 3_603_000, 3_606_000]), "all leases have been renewed by then");
     }
 }

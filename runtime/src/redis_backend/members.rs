@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn what_changes_is_told_once_and_what_stays_is_not() {
+    fn only_changed_members_produce_events() {
         use MemberState::{Down, Up};
         assert_eq!(told(&[], &[("a", "1", Up)]), ["a 1 Up"]);
         assert_eq!(told(&[("a", "1", Up)], &[("a", "1", Up)]), [""; 0]);

@@ -10,8 +10,9 @@
 //! # Layout
 //! - `options`: [`RedisBuilder`]; `presence`: [`RedisPresence`]; `commands`: its commands; `backend`: the state shared
 //!   by all handles
-//! - `connect`: opening connections; `server_checks`: startup checks; `connection`: the command connection; `pubsub`: the pub/sub
-//!   connection; `incoming`: its queue; `blocking_pops`: connections for blocking pops; `reply`: reply parsing; `error`: errors
+//! - `connect`: opening connections; `server_checks`: startup checks; `connection`: the command connection; `pubsub`:
+//!   the pub/sub connection; `incoming`: its queue; `blocking_pops`: connections for blocking pops; `reply`: reply
+//!   parsing; `error`: errors
 //! - `scripts` and `lua/`: atomic updates of ephemeral entries; `owned_cache`: the ownership cache; `removal`: removals
 //!   from it; `lease`: renewal, recovery and sweeping
 //! - `node`: [`RedisNode`], a presence with membership; `members`: the member list; `transport`: the request transport

@@ -2,10 +2,11 @@
 //! loses them.
 //!
 //! Redis is authoritative. The cache is updated from replies to writes, from heartbeat replies, which list the entries
-//! that others removed, and from audits, which find entries that expired or that another program removed. A *moment* is
-//! a monotonic sequence number issued by Redis; it prevents a late report of an old loss from undoing a newer write.
-//! Entries written under an earlier origin are *stale* and are rewritten, including those whose replies arrive late. An
-//! entry that is being removed is forgotten when Redis confirms the removal. Without a reply, an audit decides.
+//! that others removed, and from audits, which find entries that expired or that another program removed. Redis gives
+//! each write a monotonic sequence number (`moment` in the scripts), which prevents a late report of an old loss from
+//! undoing a newer write. Entries written under an earlier origin are *stale* and are rewritten, including those whose
+//! replies arrive late. An entry that is being removed is forgotten when Redis confirms the removal. Without a reply,
+//! an audit decides.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -24,7 +25,7 @@ impl Slot {
         Self { key: Bytes::copy_from_slice(key), row: [&[kind], name].concat().into() }
     }
 
-    /// Encodes the slot in the format that the scripts use.
+    /// Encodes the entry key in the format that the scripts use.
     pub(super) fn encode(&self) -> Vec<u8> {
         [self.key.len().to_string().as_bytes(), b":", &self.key, &self.row].concat()
     }
@@ -55,7 +56,7 @@ impl Share {
     }
 }
 
-/// A slot and the session that owns it. Session zero is the node.
+/// An entry key and the session that owns it. Session zero is the node.
 pub(super) type Place = (Slot, u32);
 
 /// How many former origins are remembered, because the reply to a write may arrive after its lease was lost.
@@ -72,7 +73,7 @@ struct Entry {
 pub(super) struct Deadline {
     /// The expiry time in milliseconds on Redis's clock, or `None` for no expiry.
     pub(super) at: Option<i64>,
-    /// The moment at which this was observed.
+    /// The sequence number at which this was observed.
     pub(super) moment: i64,
 }
 
@@ -99,7 +100,7 @@ pub(super) enum Outcome {
     Refused,
     /// It may or may not have been executed.
     Unknown,
-    /// It was executed at or before this moment.
+    /// It was executed at or before this sequence number.
     Done { moment: i64 },
 }
 
@@ -119,22 +120,22 @@ pub(super) struct Belongings {
     /// The entries that may have been removed by a command with an unknown outcome.
     doubted: BTreeSet<Place>,
     audited: Option<Place>,
-    /// The highest moment in any reply. A Redis whose sequence number is lower has older data.
+    /// The highest sequence number in any reply. A Redis whose own is lower has older data.
     heard: i64,
 }
 
 impl Belongings {
-    /// Records a moment from a reply.
+    /// Records a sequence number from a reply.
     pub(super) fn hear(&mut self, moment: i64) {
         self.heard = self.heard.max(moment);
     }
 
-    /// The highest moment in any reply to a command.
+    /// The highest sequence number in any reply to a command.
     pub(super) fn heard(&self) -> i64 {
         self.heard
     }
 
-    /// Records an entry that was written at `moment` under `origin`.
+    /// Records an entry that was written at `seq` under `origin`.
     pub(super) fn note(&mut self, place: Place, share: Share, moment: i64, origin: &str) {
         if self.entries.get(&place).is_some_and(|entry| entry.moment >= moment) {
             return;
@@ -162,7 +163,7 @@ impl Belongings {
         self.entries.len()
     }
 
-    /// Starts a removal. Returns the affected entries, each with the moment of its last write.
+    /// Starts a removal. Returns the affected entries, each with the sequence number of its last write.
     pub(super) fn begin_removal(&mut self, target: &Target) -> BTreeMap<Place, i64> {
         let places: BTreeMap<Place, i64> = self.places(target).into_iter().collect();
         for place in places.keys() {
@@ -184,8 +185,8 @@ impl Belongings {
             Outcome::Unknown => self.doubted.extend(begun.keys().cloned()),
             Outcome::Done { moment } => {
                 for (place, _) in self.places(target) {
-                    // Entries cached before the command was sent are gone regardless of their moments, because Redis
-                    // may have lost its data.
+                    // Entries cached before the command was sent are gone regardless of their sequence numbers, because
+                    // Redis may have lost its data.
                     let latest = begun.get(&place).map_or(moment, |begun| moment.max(*begun));
                     self.lose(&place, latest);
                 }
@@ -193,7 +194,7 @@ impl Belongings {
         }
     }
 
-    /// Forgets a recreated key's entries up to `moment`, except those waiting to be restored.
+    /// Forgets a recreated key's entries up to `seq`, except those waiting to be restored.
     pub(super) fn begin_key(&mut self, key: &Bytes, moment: i64) {
         for (place, _) in self.of_key(key) {
             if !self.stale.contains(&place) {
@@ -211,14 +212,14 @@ impl Belongings {
         }
     }
 
-    /// Forgets an entry that Redis reports as lost at `moment`. `lost` has the form `owner slot`.
+    /// Forgets an entry that Redis reports as lost at `seq`. `lost` has the form `owner slot`.
     pub(super) fn lose_named(&mut self, lost: &[u8], moment: i64) {
         let Some(space) = lost.iter().position(|byte| *byte == b' ') else { return };
         let Some(slot) = Slot::decode(&lost[space + 1..]) else { return };
         self.lose(&(slot, session_of(&lost[..space])), moment);
     }
 
-    /// Forgets an entry unless it was written after `moment`.
+    /// Forgets an entry unless it was written after `seq`.
     pub(super) fn lose(&mut self, place: &Place, moment: i64) {
         if self.entries.get(place).is_some_and(|entry| entry.moment <= moment) {
             self.remove(place);
@@ -239,7 +240,7 @@ impl Belongings {
         &self.origins
     }
 
-    /// Returns up to `most` stale entries following `after`, skipping those that are being removed.
+    /// Returns up to `limit` stale entries following `after`, skipping those that are being removed.
     pub(super) fn assertions(&self, after: Option<&Place>, most: usize) -> Vec<Assertion> {
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
         let stale = self.stale.range::<Place, _>((start, Bound::Unbounded));
@@ -334,7 +335,7 @@ mod tests {
         (Slot::new(key.as_bytes(), b's', name.as_bytes()), session)
     }
 
-    /// A cache with set members, each written at the given moment.
+    /// A cache with set members, each written at the given sequence number.
     fn belongings(members: &[(&str, &str, i64)]) -> Belongings {
         let mut belongings = Belongings::default();
         belongings.begin_origin(HERE);
@@ -366,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loss_takes_what_was_written_before_it_and_not_what_was_written_after() {
+    fn a_reported_loss_removes_only_entries_written_before_it() {
         let mut belongings = belongings(&[]);
         belongings.note(place("k", "old", 3), Share::Member, 5, HERE);
         belongings.note(place("k", "new", 3), Share::Member, 9, HERE);
@@ -377,14 +378,14 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_forgotten_without_those_that_begin_alike() {
+    fn removing_a_key_keeps_keys_that_share_its_prefix() {
         let mut belongings = belongings(&[("room", "room", 1), ("room:1", "room:1", 2), ("roo", "roo", 3)]);
         remove(&mut belongings, &key("room"), Outcome::Done { moment: 9 });
         assert_eq!(names(&belongings), ["sroo", "sroom:1"]);
     }
 
     #[test]
-    fn a_removal_takes_what_was_there_before_it_whatever_moments_say_and_not_what_came_after_it() {
+    fn a_removal_drops_earlier_entries_regardless_of_seq_and_keeps_later_ones() {
         let mut belongings = belongings(&[("k", "before", 100), ("k", "again", 100)]);
         let begun = belongings.begin_removal(&key("k"));
         belongings.note(place("k", "again", 0), Share::Member, 105, HERE);
@@ -396,22 +397,22 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_to_be_taken_away_stays_and_is_looked_at_first() {
+    fn an_entry_with_an_uncertain_removal_is_kept_and_audited_first() {
         let mut belongings = belongings(&[("k", "a", 1), ("k", "z", 2)]);
         let row = Target::Rows(vec![place("k", "z", 0).0]);
         remove(&mut belongings, &row, Outcome::Refused);
         assert_eq!(belongings.next_audit(1)[0].0, place("k", "a", 0));
         remove(&mut belongings, &row, Outcome::Unknown);
         for _ in 0..2 {
-            assert_eq!(belongings.next_audit(9), [(place("k", "z", 0), 2)], "until an audit has decided");
+            assert_eq!(belongings.next_audit(9), [(place("k", "z", 0), 2)], "first until an audit confirms it");
         }
         belongings.confirm(&place("k", "z", 0));
-        assert_eq!(belongings.next_audit(9).len(), 1, "the round goes on");
+        assert_eq!(belongings.next_audit(9).len(), 1, "the scan resumes");
         assert_eq!(names(&belongings), ["sa", "sz"]);
     }
 
     #[test]
-    fn under_a_new_origin_all_is_written_again_but_what_is_being_taken_away_and_what_comes_late_too() {
+    fn a_new_origin_restores_all_entries_including_late_ones_unless_being_removed() {
         let mut belongings = belongings(&[("k", "a", 1), ("k", "leaving", 2)]);
         assert!(stale(&belongings).is_empty());
         let row = Target::Rows(vec![place("k", "leaving", 0).0]);
@@ -429,7 +430,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_anew_while_it_was_asserted_is_asserted_again() {
+    fn an_entry_rewritten_during_its_restore_is_restored_again() {
         let mut belongings = belongings(&[("k", "a", 1)]);
         belongings.begin_origin("next");
         let asserted = belongings.assertions(None, 9);
@@ -439,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deadline_is_its_key_s_and_the_latest_word_of_it_counts() {
+    fn expiry_is_tracked_per_key_and_the_latest_observation_wins() {
         let mut belongings = belongings(&[("k", "a", 1), ("k", "b", 2)]);
         let k = Bytes::from_static(b"k");
         belongings.learn(&k, Deadline { at: Some(500), moment: 7 });
@@ -449,18 +450,18 @@ mod tests {
         let deadlines: Vec<_> = belongings.assertions(None, 9).iter().map(|assertion| assertion.deadline).collect();
         assert_eq!(deadlines, [Some(Deadline { at: Some(500), moment: 7 }); 2]);
         remove(&mut belongings, &key("k"), Outcome::Done { moment: 9 });
-        assert!(belongings.deadlines.is_empty(), "it goes with the last row");
+        assert!(belongings.deadlines.is_empty(), "the expiry is dropped with the last entry");
     }
 
     #[test]
-    fn a_key_that_is_made_anew_has_nothing_of_before() {
+    fn a_recreated_key_drops_its_earlier_entries() {
         let mut belongings = belongings(&[("k", "expired", 1), ("k", "new", 5)]);
         belongings.begin_key(&Bytes::from_static(b"k"), 4);
         assert_eq!(names(&belongings), ["snew"]);
     }
 
     #[test]
-    fn slots_hold_any_bytes() {
+    fn entry_keys_round_trip_arbitrary_bytes() {
         for (key, name) in [(&b""[..], &b""[..]), (b"1:2", b":"), (b"\xff\0 ", b"12:")] {
             let slot = Slot::new(key, b'h', name);
             assert_eq!(Slot::decode(&slot.encode()), Some(slot));
@@ -469,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn an_audit_goes_round() {
+    fn the_audit_scan_wraps_around() {
         let mut belongings = belongings(&[("k", "a", 1), ("k", "b", 2), ("k", "c", 3)]);
         let mut audited = || belongings.next_audit(2).len();
         assert_eq!([audited(), audited(), audited()], [2, 1, 2]);

@@ -318,7 +318,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_prefix_in_a_pattern_stands_for_itself() {
+    fn glob_characters_in_a_prefix_are_escaped() {
         assert_eq!(escape_glob(b"game:1"), b"game:1");
         assert_eq!(escape_glob(b"a*[b]?\\"), br"a\*\[b\]\?\\");
     }

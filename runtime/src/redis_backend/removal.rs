@@ -25,7 +25,7 @@ impl<'a> Removal<'a> {
         Self { backend, target, begun, outcome: Outcome::Unknown }
     }
 
-    /// Records that the removal was executed at or before `moment`.
+    /// Records that the removal was executed at or before `seq`.
     pub(super) fn done(mut self, moment: i64) {
         self.outcome = Outcome::Done { moment };
     }

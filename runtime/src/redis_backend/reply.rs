@@ -29,7 +29,7 @@ pub(super) fn integer(value: Value) -> Result<i64> {
     }
 }
 
-/// Parses a key's expiry time, as observed at `moment`.
+/// Parses a key's expiry time, as observed at sequence number `seq`.
 pub(super) fn deadline(value: Value, moment: i64) -> Result<Deadline> {
     let at = integer(value)?;
     Ok(Deadline { at: (at >= 0).then_some(at), moment })

@@ -8,9 +8,9 @@
 //! - `dead`: origins that are being swept
 //! - `owners:<origin>`, `owned:<owner>`, `rows:<key>`: who owns which entry, indexed in both directions
 //! - `lost:<origin>`: lost entries that have not been reported to the origin yet
-//! - `deadlines`: keys with ephemeral entries, scored by the moment of their last expiry change
-//! - `seq`: the latest moment, a monotonic sequence number
-//! - `run`: the Redis process's run id, the current epoch, and the moment at which that epoch began
+//! - `deadlines`: keys with ephemeral entries, scored by the sequence number of their last expiry change
+//! - `seq`: the latest sequence number, which is monotonic (`moment` in the scripts)
+//! - `run`: the Redis process's run id, the current epoch, and the sequence number at which that epoch began
 //!
 //! A key with only shared entries has no records.
 

@@ -57,7 +57,7 @@ enum Word {
     Gap,
     /// All topics that the sender serves. It expects replies tagged with `round`, unless that is zero.
     Serves { topics: BTreeSet<Vec<u8>>, round: u64 },
-    /// The reply to `Serves`, with all topics that the sender serves.
+    /// The reply to `Announce`, with all topics that the sender serves.
     Answers { topics: BTreeSet<Vec<u8>>, round: u64 },
     /// The sender is leaving.
     Leaves,

@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_cut_ends_with_a_whole_character() {
+    fn truncated_text_ends_on_a_character_boundary() {
         let bytes = "aéé".as_bytes();
         assert_eq!(text(bytes, false), "aéé");
         assert_eq!(text(&bytes[..4], true), "aé...");

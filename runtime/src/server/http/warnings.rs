@@ -79,7 +79,7 @@ impl Visit for Words {
     }
 }
 
-/// A node's last `most` warnings, newest first, including those that name no node.
+/// A node's last `limit` warnings, newest first, including those that name no node.
 pub(super) fn last(node: &str, most: usize) -> Vec<Warning> {
     let kept = KEPT.lock();
     let of_node = kept.iter().rev().filter(|kept| kept.words.node.as_deref().is_none_or(|by| by == node));
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn each_node_has_its_own_warnings_and_those_of_nobody() {
+    fn a_node_reports_its_own_warnings_and_those_without_a_node() {
         let subscriber = tracing_subscriber::registry().with(LastWarnings);
         tracing::subscriber::with_default(subscriber, || {
             let [one, other] = ["the-one", "the-other"];

@@ -29,7 +29,7 @@ impl RefusalLog {
         Self { node, kinds: Mutex::default() }
     }
 
-    /// Logs a refusal if it is the first of its kind.
+    /// Logs an error reply if it is the first of its kind.
     pub(super) fn record(&self, client: &Client, command: &[u8], Refusal(error): &Refusal) {
         let error = error.split(BEFORE_ARGUMENTS).next().unwrap_or_default();
         let Some(kinds) = self.insert(error) else { return };

@@ -47,9 +47,9 @@ pub(super) struct Requests {
     /// The number of bytes of an inline command already searched for a line break.
     searched: usize,
     words: Vec<Range<usize>>,
-    /// The range in `words` of each complete request.
+    /// The range in `args` of each complete request.
     whole: VecDeque<Range<usize>>,
-    /// The index in `words` at which the request being parsed begins.
+    /// The index in `args` at which the request being parsed begins.
     first_word: usize,
     /// A protocol error that follows the complete requests. Nothing after it can be parsed.
     malformed: Option<Refusal>,
@@ -90,7 +90,7 @@ impl Requests {
     /// Parses more requests, once the previous ones have been consumed.
     ///
     /// # Errors
-    /// If the input violates the protocol or exceeds `bounds`.
+    /// If the input violates the protocol or exceeds `limits`.
     pub(super) fn parse(&mut self, bounds: Bounds) -> Result<(), Refusal> {
         if self.has_whole() {
             return Ok(());

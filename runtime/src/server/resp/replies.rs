@@ -136,7 +136,7 @@ pub(super) struct Score(pub(super) i64);
 /// Human-readable text.
 pub(super) struct Text(pub(super) String);
 
-/// Implements `Reply` for small values that need no size check.
+/// Implements `ToResp` for small values that need no size check.
 macro_rules! short {
     ($($type:ty: |$reply:pat_param, $out:ident| $write:expr;)*) => {$(
         impl Reply for $type {

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_look_as_in_redis_cli() {
+    fn replies_are_formatted_like_redis_cli() {
         let table = [
             (Reply::Ok, "OK\n"),
             (Reply::Integer(1), "(integer) 1\n"),
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn indices_are_aligned_from_ten_on() {
+    fn list_indices_are_right_aligned() {
         let shown = text(&Reply::Array(all(&["v"; 10])));
         assert!(shown.starts_with(" 1) \"v\"\n 2) \"v\"\n"), "{shown}");
         assert!(shown.ends_with(" 9) \"v\"\n10) \"v\"\n"), "{shown}");
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn values_carry_redis_cli_s_escapes() {
+    fn values_are_escaped_like_redis_cli() {
         let table: [(&[u8], &str); 6] = [
             (b"hello all", r#""hello all""#),
             (br#"a"b\c"#, r#""a\"b\\c""#),
@@ -138,13 +138,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_printed_can_be_typed_in_again() {
+    fn quoted_bytes_round_trip_through_the_tokenizer() {
         let every: Vec<u8> = (0..=255).collect();
         assert_eq!(super::super::line::split(quoted(&every).as_bytes()), Ok(vec![Bytes::from(every)]));
     }
 
     #[test]
-    fn a_topic_is_quoted_only_where_it_must_be() {
+    fn a_topic_is_quoted_only_when_necessary() {
         let table: [(&[u8], &str); 5] =
             [(b"chat", "chat"), (b"lobby:*", "lobby:*"), (b"a b", "\"a b\""), (b"", "\"\""), (b"\xff", "\"\\xff\"")];
         for (topic, expected) in table {
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_and_subscriptions_look_as_in_redis_cli() {
+    fn errors_and_subscriptions_are_formatted_like_redis_cli() {
         assert_eq!(error("WRONGTYPE no"), "(error) WRONGTYPE no\n");
         assert_eq!(
             subscription("subscribe", Some(&"chat".into()), 1),

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn the_console_s_own_requests_are_told_from_commands() {
+    fn console_requests_are_distinguished_from_data_commands() {
         let sadd = Command::Sadd { key: "lobby".into(), members: vec!["alice".into()] };
         let table = [
             ("SADD lobby alice", Request::Run(sadd.clone())),
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_told_in_redis_s_words() {
+    fn parse_errors_use_redis_error_messages() {
         for (line, expected) in [
             ("SUBSCRIBE", "ERR wrong number of arguments for 'subscribe' command"),
             ("OWNED", "ERR wrong number of arguments for 'owned' command"),

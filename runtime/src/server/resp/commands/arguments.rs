@@ -40,7 +40,7 @@ impl<'a> Options<'a> {
     }
 }
 
-/// Parses an integer of at least `least`, or fails with the message `refusal`.
+/// Parses an integer of at least `min`, or fails with `message`.
 pub(super) fn at_least(least: usize, word: &[u8], refusal: &'static str) -> Outcome<usize> {
     let number = integer(word).ok().and_then(|number| usize::try_from(number).ok());
     number.filter(|number| *number >= least).ok_or_else(|| refusal.into())

@@ -1,7 +1,7 @@
-//! The Redis commands. `table` lists each with its arity and handler, `unsupported` suggests alternatives to unsupported
-//! ones, and `arguments` parses arguments. Every other file is a command family.
+//! The Redis commands. `table` lists each with its arity and handler, `unsupported` suggests alternatives to
+//! unsupported ones, and `arguments` parses arguments. Every other file is a command family.
 //!
-//! A new command needs a function in its family, a row in `table`, an entry in `docs/redis-commands.md`, and a line in
+//! A new command needs a function in its family, an entry in `table` and in `docs/redis-commands.md`, and a line in
 //! `runtime/tests/differential/door/lines.rs`.
 
 // The table gives all functions one signature, and `()` is the reply OK.

@@ -10,7 +10,7 @@ mod session;
 fn run<T>(test: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let bounded = async { tokio::time::timeout(std::time::Duration::from_mins(30), test).await };
-    tokio::task::LocalSet::new().block_on(&runtime, bounded).expect("the test ends")
+    tokio::task::LocalSet::new().block_on(&runtime, bounded).expect("the test timed out")
 }
 
 fn packed(words: &[Vec<u8>]) -> Vec<u8> {

@@ -46,7 +46,7 @@ fn pieces() -> impl Strategy<Value = Vec<usize>> {
 
 proptest! {
     #[test]
-    fn requests_are_read_as_the_oracle_reads_them_however_they_are_cut(
+    fn parsing_matches_the_redis_crate_for_any_chunking(
         requests in requests(), pieces in pieces(), lost in 0_usize..20,
     ) {
         let mut bytes: Vec<u8> = requests.iter().flat_map(|words| packed(words)).collect();
@@ -55,7 +55,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_bytes_come_to_the_same_however_they_are_cut(
+    fn corrupt_input_parses_the_same_for_any_chunking(
         requests in requests(),
         damage in vec((any::<prop::sample::Index>(), prop_oneof![any::<u8>(), select(b"\r\n*$-9\"' ")]), 1..5),
         pieces in pieces(),
@@ -69,7 +69,7 @@ proptest! {
 }
 
 #[test]
-fn inline_commands_have_quotes_and_stand_between_others() {
+fn inline_commands_support_quotes_and_mix_with_array_requests() {
     let bytes = b"SET \"a b\" '\\x' \"\\x00\"\r\n\r\n*0\r\n*-1\r\n*1\r\n$4\r\nPING\r\nECHO  x\n";
     let expected: [&[&[u8]]; 3] = [&[b"SET", b"a b", b"\\x", b"\0"], &[b"PING"], &[b"ECHO", b"x"]];
     let (found, malformed) = parsed(bytes, &[1]);
@@ -78,7 +78,7 @@ fn inline_commands_have_quotes_and_stand_between_others() {
 }
 
 #[test]
-fn a_length_takes_no_memory_before_its_bytes_have_come() {
+fn a_declared_length_allocates_nothing_before_its_bytes_arrive() {
     let mut requests = Requests::default();
     requests.room().extend_from_slice(b"*1000000\r\n$60000000\r\nab");
     assert_eq!(requests.parse(Bounds { words: 1 << 20, bytes: 1 << 26, ..BOUNDS }), Ok(()));

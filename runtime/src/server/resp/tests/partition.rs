@@ -59,7 +59,7 @@ impl Side {
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        panic!("{line} never had {part}: {}", self.ask(line).await);
+        panic!("the reply to {line} never contained {part}: {}", self.ask(line).await);
     }
 }
 
@@ -94,17 +94,17 @@ async fn split(requires: HomeRequires) -> [String; 2] {
 }
 
 #[test]
-fn both_sides_go_on_and_have_all_writes_after_the_heal() {
+fn both_sides_stay_available_and_converge_after_the_partition_heals() {
     assert_eq!(run(split(HomeRequires::Any)), ["ok", "ok"]);
 }
 
 #[test]
-fn with_a_majority_required_only_the_larger_side_gives_a_lock() {
+fn only_the_majority_side_grants_a_lock_if_a_majority_is_required() {
     assert_eq!(run(split(HomeRequires::Majority)), ["ok", "TRYAGAIN"]);
 }
 
 #[test]
-fn a_pop_of_many_members_whose_home_falls_silent_says_so_and_keeps_the_others() {
+fn spop_with_count_fails_and_restores_members_if_its_home_becomes_unreachable() {
     run(async {
         let switch = Switch::default();
         // The call times out before the next home node takes over.

@@ -48,7 +48,7 @@ async fn converse(door: &Arc<Door>, bytes: &[u8], pipe_bytes: usize) -> Vec<u8> 
 }
 
 #[test]
-fn every_request_gets_one_whole_reply_and_nothing_stays_behind() {
+fn every_request_gets_one_complete_reply_and_no_state_leaks() {
     let node = run(Node::builder("a").listen("127.0.0.1:0").start()).unwrap();
     run(node.ready()).unwrap();
     let outcome = TestRunner::default().run(&(vec(request(), 0..120), 1_usize..300), |(mut requests, pipe_bytes)| {
