@@ -249,7 +249,8 @@ impl HlcClock {
 /// A peer's clock is too far ahead to be followed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a peer's clock is {ahead_ms} ms ahead of this node's; the peer's stamps are kept, but this node's clock does not follow them"
+    "a peer's clock is {ahead_ms} ms ahead of this node's; the peer's timestamps are kept, but this node's clock does \
+     not follow them"
 )]
 pub struct ClockAhead {
     /// How far the peer is ahead, in milliseconds.

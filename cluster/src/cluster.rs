@@ -92,9 +92,11 @@ impl Cluster {
         hub.spawn(follow(Rc::clone(hub), datagrams));
         started.await.unwrap_or_else(|_| Err(StartError::Gossip("its task has ended".to_owned())))?;
         let me = hub.me();
-        info!(node = %me.node, addr = %me.addr, incarnation = %me.incarnation, cluster = hub.config.cluster, "node {} listens at {}", me.node, hub.config.listen);
+        info!(node = %me.node, addr = %me.addr, incarnation = %me.incarnation, cluster = hub.config.cluster,
+            "node {} is listening on {}", me.node, hub.config.listen);
         if me.node.whole() != me.node.as_str() {
-            info!(node = %me.node, "peers show this node as {}, because its name has more than 32 bytes", me.node.as_str());
+            info!(node = %me.node, "peers show this node as {}, because its name is longer than 32 \
+                bytes", me.node.as_str());
         }
         Ok((cluster, receiver))
     }
@@ -262,7 +264,8 @@ async fn follow(hub: Rc<Hub>, datagrams: Arc<dyn Datagrams>) {
             match start_gossip(&hub, &datagrams).await {
                 Ok(watch) => live = Some(watch),
                 Err(reason) => {
-                    error!(node = %hub.config.node, reason, "gossip does not start, so this node does not learn which nodes join and leave; restart it");
+                    error!(node = %hub.config.node, reason, "gossip failed to start, so this node cannot detect nodes \
+                        joining or leaving; restart it");
                     hub.started(Err(StartError::Gossip(reason)));
                     return;
                 }
@@ -319,7 +322,8 @@ async fn look_after_gossip(hub: &Rc<Hub>, was_crowded: bool) -> bool {
     if is_crowded && !was_crowded {
         warn!(
             node = %hub.config.node,
-            "gossip knows {known} incarnations; from {MAX_INCARNATIONS} on the cluster refuses new nodes. Each restart adds one for half a minute"
+            "gossip is tracking {known} incarnations; at {MAX_INCARNATIONS} the cluster refuses new nodes. Each \
+             restart adds one for 30 seconds"
         );
     }
     is_crowded

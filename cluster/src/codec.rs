@@ -55,7 +55,7 @@ pub fn encode_into<T: Serialize + ?Sized>(value: &T, buffer: &mut Vec<u8>) {
 /// As [`encode_into`].
 pub fn append<T: Serialize + ?Sized>(value: &T, buffer: &mut Vec<u8>) {
     bincode::serde::encode_into_std_write(value, buffer, bincode::config::standard())
-        .expect("a growing buffer takes every write, and our wire types serialise without failing");
+        .expect("serialising our wire types into a growable buffer cannot fail");
 }
 
 /// Decodes a value written by [`append`] from the front of `input`, and advances `input`. The value may borrow from it.
@@ -179,7 +179,7 @@ pub enum CodecError {
         reason: String,
     },
     /// The value ended before the message did.
-    #[error("the message has {bytes} bytes after its end")]
+    #[error("the message has {bytes} trailing bytes")]
     Trailing {
         /// The number of trailing bytes.
         bytes: usize,

@@ -163,24 +163,27 @@ impl ClusterConfig {
         {
             return Err(ConfigError::new(
                 "alike",
-                &format!("{} settings, the longest text of {} bytes", self.alike.len(), self.longest_alike()),
-                format!("at most {MAX_ALIKE} settings, names and values of at most {MAX_ALIKE_BYTES} bytes"),
+                &format!(
+                    "{} settings, with a longest name or value of {} bytes",
+                    self.alike.len(),
+                    self.longest_alike()
+                ),
+                format!("at most {MAX_ALIKE} settings, with names and values of at most {MAX_ALIKE_BYTES} bytes"),
             ));
         }
         let mut count = 0;
         for seed in &self.seeds {
             let Some((_, spare)) = ports::split(seed).filter(|(first, _)| is_host_port(first)) else {
                 let allowed = format!(
-                    "host:port, such as game-1.internal:7946 or 10.0.0.1:7946 or [fd00::1]:7946, or with a range of at most {MAX_PORTS} ports, the \
-                     smallest first, such as 10.0.0.1:7946-7955"
+                    "host:port, such as game-1.internal:7946 or 10.0.0.1:7946 or [fd00::1]:7946, or with a range of at \
+                     most {MAX_PORTS} ports, lowest first, such as 10.0.0.1:7946-7955"
                 );
                 return Err(ConfigError::new("seeds", &format!("{seed:?}"), allowed));
             };
             count += 1 + usize::from(spare);
         }
         if count > MAX_SEEDS {
-            let allowed =
-                format!("at most {MAX_SEEDS}, where a range counts as each of its ports; a few seeds are enough");
+            let allowed = format!("at most {MAX_SEEDS}, counting each port of a range; a few seeds are enough");
             return Err(ConfigError::new("seeds", &format!("{count} seeds"), allowed));
         }
         Ok(())
@@ -202,12 +205,12 @@ impl ClusterConfig {
         let (first, spare) = (self.listen.port(), self.spare_ports);
         if spare > 0 && (first == 0 || usize::from(spare) >= MAX_PORTS || first.checked_add(spare).is_none()) {
             let allowed = format!("a range of at most {MAX_PORTS} ports from 1 to 65535");
-            return Err(ConfigError::new("listen", &format!("{} and {spare} ports more", self.listen), allowed));
+            return Err(ConfigError::new("listen", &format!("{} and {spare} more ports", self.listen), allowed));
         }
         if spare > 0 && advertise.port() != 0 {
             let given = format!("{advertise}, while `listen` is a range of ports");
             let allowed = format!(
-                "an address without a port, such as {}: the port is the one that this node gets",
+                "an address without a port, such as {}: the node advertises the port that it binds",
                 advertise.ip()
             );
             return Err(ConfigError::new("advertise", &given, allowed));

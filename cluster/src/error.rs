@@ -13,10 +13,10 @@ use crate::link::handshake::Refusal;
 #[non_exhaustive]
 pub enum StartError {
     /// A setting is invalid.
-    #[error("the configuration is wrong: {0}")]
+    #[error("invalid configuration: {0}")]
     Config(#[from] ConfigError),
     /// The address could not be bound.
-    #[error("cannot listen at {addr} ({protocol}): {source}{hint}")]
+    #[error("cannot listen on {addr} ({protocol}): {source}{hint}")]
     Bind {
         /// `TCP` or `UDP`.
         protocol: &'static str,
@@ -29,8 +29,8 @@ pub enum StartError {
     },
     /// Every port of the range is in use.
     #[error(
-        "cannot listen at {first}-{last}: other processes have all these ports (a node needs its port for both TCP and UDP); stop one of them, or \
-         give `listen` a larger range"
+        "cannot listen on {first}-{last}: all of these ports are in use (a node needs its port for both TCP and UDP); \
+         free one of them, or give `listen` a larger range"
     )]
     NoFreePort {
         /// The address with the first port.
@@ -74,8 +74,8 @@ impl StartError {
     pub(crate) fn bind(protocol: &'static str, addr: SocketAddr, source: io::Error) -> Self {
         let hint = match source.kind() {
             io::ErrorKind::AddrInUse => {
-                "; another process has this port: stop it, or give this node another port with `listen` and `advertise` \
-                 (a node needs its port for both TCP and UDP)"
+                "; another process is using this port: stop it, or give this node another port with `listen` and \
+                 `advertise` (a node needs its port for both TCP and UDP)"
             }
             io::ErrorKind::AddrNotAvailable => {
                 "; this machine does not have this address: set `listen` to an address of this machine or to 0.0.0.0, and \

@@ -159,7 +159,7 @@ impl Gossip {
     pub(crate) fn has_died(&self) -> Option<String> {
         let end = self.handle.termination_watcher().now_or_never()?;
         Some(match end {
-            Ok(()) => "it ended without a reason".to_owned(),
+            Ok(()) => "it ended without reporting an error".to_owned(),
             Err(error) => error.to_string(),
         })
     }
@@ -370,7 +370,7 @@ impl Socket for SeamSocket {
             if self.seam.counters.oversized.fetch_add(1, Ordering::Relaxed) == 0 {
                 error!(
                     node = %self.seam.node, bytes = self.outgoing.len(),
-                    "a gossip datagram has more than {MAX_DATAGRAM_BYTES} bytes, so this node does not send it: the cluster has too many \
+                    "a gossip datagram exceeds {MAX_DATAGRAM_BYTES} bytes and was not sent: the cluster has too many \
                      nodes, or had too many restarts within {FORGET_DEAD_AFTER:?}"
                 );
             }
@@ -439,11 +439,12 @@ impl SeamTransport {
             if !self.counters.overfull_logged.swap(true, Ordering::Relaxed) {
                 error!(
                     node = %self.node,
-                    "gossip brings more than {HARD_INCARNATIONS} incarnations, and this node ignores the others, so that some nodes stay \
-                     unknown to it: the cluster has too many nodes, or had too many restarts within {FORGET_DEAD_AFTER:?}"
+                    "gossip reports more than {HARD_INCARNATIONS} incarnations; this node ignores the excess, so it \
+                     will not discover some nodes: the cluster has too many nodes, or had too many restarts within \
+                     {FORGET_DEAD_AFTER:?}"
                 );
             }
-            return Err("it would overfill the membership");
+            return Err("it would exceed the limit on incarnations");
         }
         Ok(message)
     }
@@ -548,7 +549,7 @@ mod tests {
         assert!(transport.read(&syn("demo", (0..400).map(id))).is_ok());
         assert!(transport.read(&syn("demo", (200..HARD_INCARNATIONS).map(id))).is_ok());
         let over = syn("demo", std::iter::once(id(HARD_INCARNATIONS)));
-        assert_eq!(transport.read(&over), Err("it would overfill the membership"));
+        assert_eq!(transport.read(&over), Err("it would exceed the limit on incarnations"));
         assert!(transport.read(&syn("demo", (0..400).map(id))).is_ok());
     }
 

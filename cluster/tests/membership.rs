@@ -350,7 +350,7 @@ fn a_port_in_use_is_an_error_that_names_it() {
         (config.listen, config.advertise) = (holder.addr(), holder.addr());
         let error = Node::start_with(config).await.map(drop).unwrap_err().to_string();
         assert!(
-            error.contains(&holder.addr().to_string()) && error.contains("another process has this port"),
+            error.contains(&holder.addr().to_string()) && error.contains("another process is using this port"),
             "{error}"
         );
     });

@@ -140,8 +140,9 @@ impl PresenceActor {
             while link.is_calm() && self.pump_one(origin, link, Class::Stream, State::poll_part) {}
             self.pump_class(origin, link, Class::Bulk, State::poll_bulk);
             if self.shared.read(|state, _| state.is_overwhelmed(origin)) {
-                warn!(node = %self.node, peer = %link.peer().node, "{} does not read from its link; closing the link", link.peer().node);
-                link.close("the peer does not read");
+                warn!(node = %self.node, peer = %link.peer().node, "{} is not reading from its link; closing the \
+                    link", link.peer().node);
+                link.close("the peer is not reading");
             }
         }
         self.shared.progressed();
@@ -242,8 +243,8 @@ impl PresenceActor {
                 self.unlink(peer.origin());
             }
             ClusterEvent::Reincarnated { old, new } => {
-                warn!(node = %self.node, old = %old.incarnation, new = %new.incarnation, "peers had given this node up; it goes on under \
-                    a new incarnation and writes again what it owns");
+                warn!(node = %self.node, old = %old.incarnation, new = %new.incarnation, "peers had declared this node \
+                    Gone; it is rejoining with a new incarnation and rewriting its ephemeral entries");
                 self.links.clear();
                 self.shared.lines.lock().clear();
                 self.start_work(context);
@@ -290,7 +291,7 @@ impl PresenceActor {
             let peer = link.peer();
             warn!(node = %self.node, peer = %peer.node, addr = %peer.addr, "closing the link with {}, which sent a frame that \
                 cannot be decoded: {garbage}", peer.node);
-            link.close(format!("a frame could not be understood: {garbage}"));
+            link.close(format!("a frame could not be decoded: {garbage}"));
         }
     }
 

@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a value: text, bytes or an integer",
     note = "a `u8` is a byte; as a number, write it as `u32::from(n)`",
-    note = "anything else becomes a value by its text: `x.to_string()`"
+    note = "convert any other type to text first: `x.to_string()`"
 )]
 pub trait Arg: Send {
     /// Returns the value's bytes. Generic code should call [`arg_bytes`](Self::arg_bytes) instead: for an integer, this
@@ -58,7 +58,7 @@ impl ArgBytes<'_> {
     fn digits(integer: impl fmt::Display) -> Self {
         let mut text = [0; MAX_DIGITS];
         let mut rest = &mut text[..];
-        write!(rest, "{integer}").expect("an integer of 64 bits has no more digits");
+        write!(rest, "{integer}").expect("the buffer fits any 64-bit integer");
         let len = (MAX_DIGITS - rest.len()) as u8;
         Self(Repr::Digits { text, len })
     }

@@ -55,7 +55,8 @@ pub enum Error {
     BadTimeout,
     /// The executing node is over its memory limit. Commands that add no data still work.
     #[error(
-        "OOM command not allowed: on the node that carries it out, keys and rows take {used} bytes, over the limit of {limit} (max_memory_bytes)"
+        "OOM command not allowed: on the node that executes it, data uses {used} bytes, over the limit of {limit} \
+         (max_memory_bytes)"
     )]
     OutOfMemory {
         /// The bytes used by that node's keys and entries, by its own accounting.
@@ -115,7 +116,8 @@ pub enum Error {
     },
     /// Too few peers confirmed the write in time. This node keeps the write and continues to replicate it.
     #[error(
-        "ERR only {confirmed} of {wanted} peers confirmed the write in time; this node keeps it and goes on sending it"
+        "ERR only {confirmed} of {wanted} peers confirmed the write in time; this node keeps it and continues to \
+         replicate it"
     )]
     NotConfirmed {
         /// The peers that confirmed in time.
@@ -129,11 +131,12 @@ pub enum Error {
     /// The key's home node stopped responding or was partitioned away, or this node left before the reply arrived. The
     /// command may have been executed, or may still be.
     #[error(
-        "ERR the outcome is unknown: the key's home fell silent or was cut off from other nodes, or this node left first; the command may have been carried out, or may still be"
+        "ERR the outcome is unknown: the key's home node stopped responding or was partitioned from other nodes, or \
+         this node left first; the command may have been carried out, or may still be"
     )]
     OutcomeUnknown,
     /// The key's home node rejected a command that this node allows, because the two nodes have different limits.
-    #[error("ERR the key's home ({home}) refuses the command: {reason}")]
+    #[error("ERR the key's home node ({home}) refused the command: {reason}")]
     RefusedByHome {
         /// The name of the home node.
         home: String,
@@ -143,7 +146,8 @@ pub enum Error {
     /// An atomic write was attempted through an owned or session handle. The key's home node performs the write, so its
     /// entries cannot be owned by this node or session.
     #[error(
-        "ERR this command writes at the key's home, so its rows cannot belong to a node or a session; use a handle of shared rows, or `Node::lock` for a lock that ends with its server"
+        "ERR this command writes on the key's home node, so its entries cannot be owned by a node or a session; use a \
+         handle for shared entries, or `Node::lock` for a lock that is released when its node stops"
     )]
     HomedOwned,
     /// The backend, for example Redis, failed or cannot execute the command. The message says so if the command may
@@ -156,7 +160,7 @@ pub enum Error {
         message: String,
     },
     /// The node of this handle has left or stopped.
-    #[error("ERR this node has left the cluster; start a new node to go on")]
+    #[error("ERR this node has left the cluster; start a new node to continue")]
     Closed,
 }
 
@@ -174,7 +178,10 @@ pub enum TryAgain {
     },
     /// The home node was unreachable or could not serve in time, because nodes are joining or leaving or disagree about
     /// the membership.
-    #[error("the key's home could not serve in time; nodes are joining or leaving, or some cannot reach each other")]
+    #[error(
+        "the key's home node could not execute the command in time; nodes are joining or leaving, or some cannot reach \
+         each other"
+    )]
     NoAnswer,
     /// Too few peers confirmed a pop in time, and the element was put back.
     #[error("only {confirmed} of {wanted} peers confirmed the pop in time, so the element was put back")]
@@ -185,7 +192,7 @@ pub enum TryAgain {
         wanted: usize,
     },
     /// The home node's queue of waiting commands is full.
-    #[error("too many commands wait at the key's home")]
+    #[error("too many commands are queued on the key's home node")]
     Overloaded,
     /// `home_requires` is `majority`, and not more than half of the `voters` are Up and caught up.
     #[error("only {up} of {voters} voters are up and have caught up, and home_requires is majority")]
@@ -197,12 +204,15 @@ pub enum TryAgain {
     },
     /// The key has expired according to this node's data file, which may be stale until the node has synchronized with
     /// its peers.
-    #[error("the key has expired by this node's file, which may be out of date; wait until the node is ready")]
+    #[error(
+        "the key has expired according to this node's data file, which may be out of date; wait until the node is ready"
+    )]
     NotReady,
     /// `home_requires` is `majority`, and too many nodes were restarted while another is absent. The absent node may
     /// hold results that the restarted nodes would return a second time.
     #[error(
-        "only {caught_up} of the {known} known nodes may vote, because a node that is absent may know earlier atomic replies; start all nodes of the cluster, or see this node's log"
+        "only {caught_up} of the {known} known nodes may vote, because an absent node may hold the results of earlier \
+         atomic commands; start all nodes of the cluster, or see this node's log"
     )]
     NotCaughtUp {
         /// Nodes that are Up and count towards a majority, this one included where it does.

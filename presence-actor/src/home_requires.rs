@@ -38,5 +38,5 @@ impl FromStr for HomeRequires {
 
 /// The error for a string that is not a valid [`HomeRequires`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("a key's home requires \"any\" or \"majority\", not {0:?}")]
+#[error("expected \"any\" or \"majority\", not {0:?}")]
 pub struct UnknownRequirement(String);

@@ -25,42 +25,46 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
         StateEvent::Majority { lacks: true, of, of_voters: false, absent, .. } => warn!(
             %node,
             known = of,
-            "not more than half of the {of} nodes are up here, and home_requires is majority: pops, SET NX, GETSET and homed \
-             counters answer TRYAGAIN until enough of these nodes are back: {}. FORGET writes off a node whose process is dead for good; never one that may \
-             live on, cut off from here",
+            "no majority: at most half of the {of} nodes are up as seen from this node, and home_requires is majority. \
+             Atomic commands (pops, SET NX, GETSET and homed counters) fail with TRYAGAIN until enough of these nodes \
+             are back: {}. Use FORGET to remove a node whose process has stopped permanently, but never one that may \
+             still be running behind a partition",
             names(absent)
         ),
         StateEvent::Majority { lacks: true, of, of_voters: true, absent, behind } => warn!(
             %node,
             voters = of,
-            "not more than half of the {of} voters are up and have caught up, and home_requires is majority: pops, SET NX, GETSET and \
-             homed counters answer TRYAGAIN. Not up: {}. Up, and waiting for what only others know: {}. A voter that is lost for good is replaced by a process \
-             under its name",
+            "no majority: at most half of the {of} voters are up and have caught up, and home_requires is majority. \
+             Atomic commands (pops, SET NX, GETSET and homed counters) fail with TRYAGAIN. Not up: {}. Up, but waiting \
+             for data that only other nodes have: {}. To replace a permanently lost voter, start a process under its \
+             name",
             names(absent),
             names(behind)
         ),
         StateEvent::Majority { lacks: false, of, of_voters, .. } => {
             let whole = if *of_voters { "voters" } else { "nodes" };
-            info!(%node, "more than half of the {of} {whole} are up again; keys' homes serve again");
+            info!(%node, "more than half of the {of} {whole} are up again; atomic commands are available again");
         }
         StateEvent::OtherVoters { peer } => warn!(
             %node, %peer,
-            "{peer} has other `voters` than this node: until all nodes have the same, both a majority of the voters and one of all nodes are needed"
+            "{peer} has different `voters` than this node: until all nodes have the same list, atomic commands need \
+             both a majority of the voters and a majority of all nodes"
         ),
         StateEvent::MessageTooLong { peer, bytes, limit } => warn!(
             %node, %peer, bytes, limit,
-            "{peer} is of an older release and takes no messages over {limit} bytes: its subscribers miss one of {bytes} bytes, and others of that size. \
-             Upgrade {peer}"
+            "{peer} runs an older release that does not accept messages over {limit} bytes: its subscribers will miss \
+             a message of {bytes} bytes, and others of that size. Upgrade {peer}"
         ),
         StateEvent::ServesWithout { silent } => warn!(
             %node,
-            "this node serves as a home of keys without the consent of nodes that count as up but did not answer in time: {}",
+            "this node is executing atomic commands without the agreement of nodes that are up but did not answer in \
+             time: {}",
             names(silent)
         ),
         StateEvent::StillJoining { waits_for } => info!(
             %node,
-            "joining: waiting for {}, which the cluster reports as up; if they do not answer, this node is ready in about \
-             five seconds",
+            "joining: waiting for {}, which the cluster reports as up; if they do not respond, this node will be ready \
+             in about five seconds",
             names(waits_for)
         ),
         StateEvent::WaitsForFleet(shortfall) if shortfall.is_refused => warn!(
@@ -70,14 +74,15 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
         ),
         StateEvent::WaitsForFleet(shortfall) => warn!(
             %node,
-            "this node is not ready, and {shortfall}. Start the nodes that do not run, or correct this node's seeds and ports. If the others \
-             are lost for good, `headcount ask ADDRESS PROCEED` lets this node go on without their data"
+            "this node is not ready, and {shortfall}. Start the nodes that are not running, or correct this node's \
+             seeds and ports. If the others are permanently lost, `headcount ask ADDRESS PROCEED` lets this node \
+             continue without their data"
         ),
         StateEvent::KeepersAbsent(nodes) => keepers_line(node, nodes),
         StateEvent::Unlinked { peers } => warn!(
             %node,
-            "joining: this node has no link yet with {}, though gossip (UDP) reports them as up, and is not ready before it has one: open \
-             the ports for TCP in both directions, and look at the logs of those nodes",
+            "joining: this node has no link yet with {}, though gossip (UDP) reports them as up, and will not be ready \
+             until it has one: allow TCP in both directions, and check the logs of those nodes",
             names(peers)
         ),
         StateEvent::ReplicasDiffer { peer, key } => warn!(
@@ -92,19 +97,19 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
             "this node cannot catch up, because a peer's snapshot is larger than snapshot_bytes ({limit} bytes): restart \
              it with a higher limits.snapshot_bytes, or delete data"
         ),
-        StateEvent::ReplicasAgree => info!(%node, "the comparison of replicas finds no more differences"),
+        StateEvent::ReplicasAgree => info!(%node, "the replica comparison no longer finds differences"),
         StateEvent::TombstonesEvicted { count } => warn!(
             %node,
             count,
-            "the records of deleted counters need more than half of max_memory_bytes, so {count} were dropped: a \
-             deleted counter that an absent node has incremented meanwhile may return with its old value. Bring absent \
+            "the tombstones of deleted counters exceed half of max_memory_bytes, so {count} were evicted: a deleted \
+             counter that an absent node has incremented in the meantime may reappear with its old value. Bring absent \
              nodes back, or raise max_memory_bytes"
         ),
         StateEvent::IdentityReused { peer } => error!(
             %node,
             %peer,
-            "a peer knows writes of this node that this node has not made: two processes run under one \
-             incarnation, perhaps after a disk or a machine was copied; stop one of them and start it again"
+            "a peer has writes attributed to this node that this node did not make: two processes are running with the \
+             same incarnation, perhaps because a disk or a machine was cloned; restart one of them"
         ),
         // The actor hands these to its owner, which tells of them.
         StateEvent::Ready(_)
@@ -115,37 +120,38 @@ pub(crate) fn event(node: &str, event: &StateEvent) {
 }
 
 fn restarted_line(node: &str, absent: &[NodeId], behind: &[NodeId]) {
-    let absent = if absent.is_empty() { "the rest of fleet_size".to_owned() } else { names(absent) };
-    warn!(%node, "atomic commands answer TRYAGAIN because an absent node may know replies that newly started nodes \
-        would repeat (home_requires is majority). Not voting yet: {}. Start or reconnect {absent}. If those are lost \
-        for good, FORGET each that MEMBERS lists, and then use PROCEED if commands still fail", names(behind));
+    let absent = if absent.is_empty() { "the remaining nodes of fleet_size".to_owned() } else { names(absent) };
+    warn!(%node, "atomic commands fail with TRYAGAIN because an absent node may hold results that newly started nodes \
+        would return again (home_requires is majority). Not voting yet: {}. Start or reconnect {absent}. If they are \
+        permanently lost, FORGET each one that MEMBERS lists, and then use PROCEED if commands still \
+        fail", names(behind));
 }
 
 fn keepers_line(node: &str, absent: &[NodeId]) {
     if absent.is_empty() {
         info!(%node, "no node with a `data_dir` is missing any more");
     } else {
-        warn!(%node, "this node serves without the files of {}, which may have later writes. Start these nodes; FORGET \
-            writes off one that will not come back", names(absent));
+        warn!(%node, "this node is serving without the data files of {}, which may contain newer writes. Start these \
+            nodes, or use FORGET to remove one that will not return", names(absent));
     }
 }
 
 fn memory_line(node: &str, memory: Memory, used: usize, limit: usize) {
     match memory {
-        Memory::Roomy => info!(%node, used, limit, "keys and rows take {used} bytes; there is room again"),
+        Memory::Roomy => info!(%node, used, limit, "data uses {used} bytes; memory is available again"),
         Memory::Short => info!(
             %node,
             used,
             limit,
-            "keys and rows take {used} of at most {limit} bytes (max_memory_bytes); beyond the limit, writes that may add data fail \
-             with OOM"
+            "data uses {used} of at most {limit} bytes (max_memory_bytes); above the limit, writes that may add data \
+             fail with OOM"
         ),
         Memory::Full => warn!(
             %node,
             used,
             limit,
-            "keys and rows take {used} bytes, over the limit of {limit} (max_memory_bytes): on this node, writes that may add data fail \
-             with OOM, while removals and reads go on; remove keys, or restart with a higher limit"
+            "data uses {used} bytes, over the limit of {limit} (max_memory_bytes): on this node, writes that may add \
+             data fail with OOM, while deletes and reads still work; delete keys, or restart with a higher limit"
         ),
     }
 }

@@ -368,7 +368,9 @@ pub(crate) fn decode_part<'a>(chunk: &mut &'a [u8]) -> Result<Part<'a>, CodecErr
                 WireContent::Count { epoch, erased_through, .. } => {
                     believable(*epoch)?;
                     if *erased_through >= tag.seq {
-                        return Err(CodecError::malformed("a contribution that is erased beyond its last step"));
+                        return Err(CodecError::malformed(
+                            "a counter contribution that is erased beyond its last operation",
+                        ));
                     }
                 }
             }
@@ -379,7 +381,7 @@ pub(crate) fn decode_part<'a>(chunk: &mut &'a [u8]) -> Result<Part<'a>, CodecErr
 
 /// Rejects an empty addition, which would create a container without entries.
 fn something(values: &Several<'_>) -> Result<(), CodecError> {
-    if values.0.is_empty() { Err(CodecError::malformed("an addition of nothing")) } else { Ok(()) }
+    if values.0.is_empty() { Err(CodecError::malformed("an addition with no values")) } else { Ok(()) }
 }
 
 fn believable_name(name: &ElementKey) -> Result<(), CodecError> {

@@ -20,7 +20,8 @@ impl Core {
                 Some(Notice { highest, .. }),
             ) => {
                 if self.phase != Phase::Leaving {
-                    info!(node = %me.node, peer = %hello.member.node, "{} holds this node for gone, or knows a newer incarnation of it; this node goes on under a new incarnation", hello.member.node);
+                    info!(node = %me.node, peer = %hello.member.node, "{} considers this node Gone, or knows a newer \
+                        incarnation of it; this node is rejoining with a new incarnation", hello.member.node);
                 }
                 self.want_incarnation_above(highest, me.incarnation);
                 Err(Refusal::Unready)
@@ -40,7 +41,7 @@ impl Core {
     pub(crate) fn note_refusal(&mut self, peer: &str, refusal: &Refusal) {
         self.stats.refused.count(refusal);
         if self.is_news_of(refusal, format!("refused {peer}: {refusal:?}")) {
-            info!(node = %self.me.node, peer, "refused {peer}, and told it: \"{refusal}\"");
+            info!(node = %self.me.node, peer, "refused {peer} with the reason: \"{refusal}\"");
         }
     }
 

@@ -193,8 +193,9 @@ impl Core {
         {
             warn!(
                 node = %me, peer = %member.node, addr = %member.addr,
-                "{} is up by gossip (UDP), but no link can be made to {} (TCP): {error}; the two nodes exchange no data. Check the \
-                 `advertise` setting of that node, and that TCP is open there. This node keeps trying, and warns once",
+                "{} is up according to gossip (UDP), but this node cannot connect to {} (TCP): {error}; no data is \
+                 replicated between the two nodes. Check that node's `advertise` setting, and that its TCP port is \
+                 open. This node keeps retrying; this warning is logged once",
                 member.node, member.addr
             );
         }

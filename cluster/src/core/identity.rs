@@ -32,7 +32,7 @@ impl Core {
     /// Handles an unexpected end of gossip by restarting it under a new incarnation.
     pub fn handle_gossip_died(&mut self, reason: &str) {
         if self.wanted_above.is_none() {
-            error!(node = %self.me.node, reason, "gossip has stopped; this node starts it again under a new incarnation");
+            error!(node = %self.me.node, reason, "gossip has stopped; restarting it with a new incarnation");
             self.want_incarnation_above(self.me.incarnation, self.me.incarnation);
         }
     }
@@ -60,7 +60,8 @@ impl Core {
         let old = self.me.clone();
         self.take_incarnation_above(above);
         let new = self.me.clone();
-        warn!(node = %new.node, old = %old.incarnation, new = %new.incarnation, "this node goes on under a new incarnation and writes again what it owns; for its peers the old incarnation is gone");
+        warn!(node = %new.node, old = %old.incarnation, new = %new.incarnation, "this node is rejoining with a new \
+            incarnation and rewriting its ephemeral entries; its peers consider the old incarnation Gone");
         self.stats.reincarnations += 1;
         self.tell(ClusterEvent::Reincarnated { old, new });
         self.outputs.push_back(Output::Gossip);
@@ -71,7 +72,7 @@ impl Core {
     pub(super) fn take_incarnation_above(&mut self, above: Incarnation) {
         let linked: Vec<NodeId> = self.links.keys().cloned().collect();
         for node in linked {
-            self.drop_link(&node, "this node takes a new incarnation");
+            self.drop_link(&node, "this node is switching to a new incarnation");
         }
         self.me.incarnation = self.me.incarnation.above(above, self.rng.random());
         self.is_superseded = false;
@@ -91,7 +92,8 @@ impl Core {
         if !std::mem::replace(&mut self.is_superseded, true) {
             error!(
                 node = %by.node, addr = %by.addr,
-                "another live process at {} has this node's name {} (incarnation {}), so this node stops; give each node its own name",
+                "another live process at {} has this node's name {} (incarnation {}), so this node is stopping; give \
+                 each node a unique name",
                 by.addr, by.node, by.incarnation
             );
             self.tell(ClusterEvent::Superseded { by });
@@ -103,8 +105,8 @@ impl Core {
         if let Some(pause) = self.membership.pause_before(self.now).filter(|pause| *pause > self.config.read_timeout) {
             warn!(
                 node = %self.me.node,
-                "this process stood still for {pause:.1?} (it was stopped or swapped out, or its machine was suspended); peers may have \
-                 held it for Down meanwhile"
+                "this process was paused for {pause:.1?} (it was stopped or swapped out, or its machine was \
+                 suspended); peers may have marked it Down in the meantime"
             );
         }
     }

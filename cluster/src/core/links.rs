@@ -121,7 +121,7 @@ impl Core {
         link.confirm_goodbye();
         if self.is_kept(link) {
             self.links.remove(&link.peer().node);
-            self.tell_link_down(link, "it said goodbye", true);
+            self.tell_link_down(link, "it left gracefully", true);
             self.membership.handle_goodbye(link.peer().origin());
             self.follow_membership();
         }

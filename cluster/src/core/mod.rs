@@ -349,8 +349,9 @@ impl Core {
                 MembershipEvent::Down(member) => {
                     let (node, grace) = (&member.node, self.config.grace);
                     let silent = format_args!(
-                        "{node} is silent; what it owns is hidden until it returns, and dropped if it does not return within {grace:?}. \
-                         Start it again if its process has ended; otherwise look at its machine and its network"
+                        "{node} is not responding; its ephemeral entries are hidden until it returns, and are removed \
+                         if it does not return within {grace:?}. Restart it if its process has exited; otherwise check \
+                         its machine and network"
                     );
                     self.told.change(self.now, &member, Level::Warning, silent);
                     self.tell(ClusterEvent::MemberDown(member));

@@ -222,7 +222,7 @@ impl Core {
         // belong to this node.
         addrs.retain(|addr| addr.is_ipv4() || !listen.is_ipv4());
         addrs.truncate(MAX_ADDRS_PER_SEED);
-        if addrs.is_empty() { Err("the name has no address".to_owned()) } else { Ok(addrs) }
+        if addrs.is_empty() { Err("the name resolves to no address".to_owned()) } else { Ok(addrs) }
     }
 
     /// Handles the result of probing one of a seed's addresses.
@@ -457,26 +457,29 @@ impl Core {
         if self.seeds.all.is_empty() {
             info!(
                 %node,
-                "no seeds are set: this node is alone until another names it as a seed, and after a restart it is alone again, even if others \
-                 live; give every node the same `seeds`, the first one too"
+                "no seeds are set: this node runs alone until another node uses it as a seed, and does so again after \
+                 a restart, even if other nodes are running; set the same `seeds` on every node, including the first"
             );
         } else if self.seeds.wanted() == 0 {
             let list: Vec<&str> = self.seeds.all.iter().map(|seed| seed.name.as_str()).collect();
             if self.seeds.all.iter().any(Seed::is_range) {
-                info!(%node, "no other node runs at {}: this node is the first, and others find it there", list.join(", "));
+                info!(%node, "no other node is running at {}: this node is the first, and others will find it \
+                    there", list.join(", "));
                 return;
             }
             warn!(
                 %node,
-                "the seed list has only this node itself ({}): this node serves alone until another one appears there or names it as a seed; add other nodes to `seeds`",
+                "the seed list contains only this node ({}): it runs alone until another node appears there or uses it \
+                 as a seed; add other nodes to `seeds`",
                 list.join(", ")
             );
         } else {
             let list: Vec<String> = tried.iter().map(|(seed, why)| format!("{seed}: {why}")).collect();
             warn!(
                 %node,
-                "no seed was reached within {:?}; this node goes on alone, keeps trying, and merges with the cluster when a seed answers. Check that the seeds \
-                 run, that `seeds` has their addresses, and that a firewall lets UDP and TCP through to their ports. It tried {}",
+                "no seed was reached within {:?}; this node continues alone, keeps retrying, and will merge with the \
+                 cluster when a seed responds. Check that the seeds are running, that `seeds` has their addresses, and \
+                 that the firewall allows UDP and TCP to their ports. It tried {}",
                 self.config.join_timeout, list.join("; ")
             );
             for seed in &mut self.seeds.all {
@@ -513,13 +516,13 @@ impl Seed {
                 self.last_members.clone_from(members);
                 self.is_reported_missing = false;
                 if self.silent_since.take().is_some() {
-                    info!(%node, addr = %seed, "seed {seed} answers now");
+                    info!(%node, addr = %seed, "seed {seed} is now responding");
                 }
             }
             Outcome::Unreachable(why) => {
                 if self.silent_since.is_none() {
                     self.silent_since = Some(now);
-                    info!(%node, addr = %seed, "seed {seed} does not answer: {why}; this node keeps asking");
+                    info!(%node, addr = %seed, "seed {seed} is not responding: {why}; this node keeps retrying");
                 }
             }
             Outcome::Refused(_) | Outcome::Yourself | Outcome::Namesake => {
@@ -537,8 +540,8 @@ impl Seed {
             let seed = &self.name;
             warn!(
                 %node, addr = %seed,
-                "seed {seed} has not been reached for {bound:?}: {why}; this node keeps asking without a further warning. \
-                 Start the seed, correct `seeds`, or open its port for UDP and TCP"
+                "seed {seed} has not been reached for {bound:?}: {why}; this node keeps retrying without further \
+                 warnings. Start the seed, correct `seeds`, or open its port for UDP and TCP"
             );
         }
     }
@@ -583,7 +586,7 @@ fn best(outcomes: Vec<(SocketAddr, Outcome)>, is_range: bool) -> Outcome {
         Outcome::Unreachable(_) | Outcome::Namesake => 4,
     };
     let best = rest.into_iter().min_by_key(rank).map(|(_, outcome)| outcome);
-    best.unwrap_or_else(|| Outcome::Unreachable("the name has no address".to_owned()))
+    best.unwrap_or_else(|| Outcome::Unreachable("the name resolves to no address".to_owned()))
 }
 
 #[cfg(test)]

@@ -69,7 +69,7 @@ impl Told {
         }
         let more = match std::mem::take(&mut changes.withheld) {
             0 => String::new(),
-            withheld => format!(" ({withheld} more lines of this kind on {} were left out before)", of.node),
+            withheld => format!(" ({withheld} similar messages about {} were suppressed)", of.node),
         };
         let (node, peer, addr, incarnation) = (&self.node, &of.node, of.addr, of.incarnation);
         match level {
@@ -91,8 +91,9 @@ impl Told {
         if self.is_news(format!("silent from the start: {}", peer.node)) {
             warn!(
                 node = %self.node, peer = %peer.node, addr = %peer.addr,
-                "links with {} are made and fall silent at once, {MANY_BREAKS} times within {BREAKS_WITHIN:?}: large packets are probably lost on the way, as \
-                 where a tunnel or VPN has a smaller MTU than the interfaces say. This node keeps trying, and warns once",
+                "links with {} stalled immediately after connecting, {MANY_BREAKS} times within {BREAKS_WITHIN:?}: \
+                 large packets are probably being dropped, for example by a tunnel or VPN with a smaller MTU than the \
+                 interfaces report. This node keeps retrying; this warning is logged once",
                 peer.node
             );
         }
@@ -125,8 +126,8 @@ impl Told {
     pub(super) fn left_out(&self, member: &Member, links: usize) {
         warn!(
             node = %self.node, peer = %member.node, addr = %member.addr,
-            "{} lives, but {links} of its links with live nodes are broken, so no key has its home there until they hold again; check that TCP passes \
-             between {} and the other nodes, in both directions",
+            "{} is running, but {links} of its links with live nodes are broken, so it is not used as a home node \
+             until they recover; check that TCP passes between {} and the other nodes, in both directions",
             member.node, member.addr
         );
     }
@@ -137,12 +138,14 @@ impl Told {
         if unsealed > 0 && self.is_news(format!("unsealed datagrams: {}", peer.node)) {
             warn!(
                 node = %self.node, peer = %peer.node, addr = %peer.addr, unsealed,
-                "no gossip of {} can be read, and {unsealed} datagrams came that no key of this node opens; compare `keys` of both, and open UDP between them", peer.node
+                "no readable gossip is arriving from {}, and {unsealed} datagrams could not be decrypted with any key \
+                 of this node; compare `keys` on both nodes, and allow UDP between them", peer.node
             );
         } else if unsealed == 0 && self.is_news(format!("no datagrams: {}", peer.node)) {
             warn!(
                 node = %self.node, peer = %peer.node, addr = %peer.addr,
-                "no gossip (UDP) comes from {}, though the link (TCP) works, which carries it meanwhile; open UDP between this node and {}, in both directions",
+                "no gossip (UDP) is arriving from {}, so gossip is falling back to the link (TCP); allow UDP between \
+                 this node and {}, in both directions",
                 peer.node, peer.addr
             );
         }
@@ -155,16 +158,16 @@ impl Told {
         let Some(clocks) = clocks else {
             warn!(
                 node = %self.node, peer = %member.node,
-                "the clock of {} is {seconds:.1} s {side} the cluster's time, and no majority of clocks decides which is right; deadlines \
-                 follow the cluster's time. Check the time synchronisation of all nodes",
+                "the clock of {} is {seconds:.1} s {side} the cluster's time, and no majority of clocks agrees on the \
+                 correct time; deadlines follow the cluster's time. Check the time synchronisation of all nodes",
                 member.node
             );
             return;
         };
         warn!(
             node = %self.node, peer = %member.node,
-            "the clock of {} is {seconds:.1} s {side} the median of {clocks} live nodes' clocks; deadlines go by the median, and everything else on that \
-             machine by its clock, so correct it",
+            "the clock of {} is {seconds:.1} s {side} the median of {clocks} live nodes' clocks; deadlines follow the \
+             median, but everything else on that machine uses its own clock, so correct it",
             member.node
         );
     }
@@ -172,11 +175,11 @@ impl Told {
     /// Logs that a member is Gone, and returns a description of the reason.
     pub(super) fn gone(&self, member: &Member, reason: GoneReason) -> &'static str {
         let words = match reason {
-            GoneReason::Left => "it said goodbye",
-            GoneReason::GraceOver => "it was silent for the whole grace time",
+            GoneReason::Left => "it left gracefully",
+            GoneReason::GraceOver => "it did not respond within the grace period",
             GoneReason::Superseded => "a newer incarnation of it has appeared",
-            GoneReason::WrittenOff => "an operator has written it off",
-            GoneReason::Reported => "a peer says that it is gone",
+            GoneReason::WrittenOff => "an operator removed it with FORGET",
+            GoneReason::Reported => "a peer reported it as gone",
         };
         info!(node = %self.node, peer = %member.node, addr = %member.addr, incarnation = %member.incarnation, "{} is gone: {words}", member.node);
         words

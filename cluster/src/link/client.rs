@@ -56,18 +56,16 @@ pub enum ClientRefusal {
         ours: String,
     },
     /// The node has reached its client limit.
-    #[error("it has {limit} clients, which is its limit; try another node")]
+    #[error("it has reached its limit of {limit} clients; try another node")]
     TooMany {
         /// The limit.
         limit: usize,
     },
     /// The node is starting or leaving, and cannot serve clients.
-    #[error("it is starting or leaving, and takes no clients at the moment")]
+    #[error("it is starting or leaving, and is not accepting clients at the moment")]
     Unready,
     /// The client has no cluster key.
-    #[error(
-        "it takes only those who have the cluster's key, and this client has none; give it the `keys` of the nodes"
-    )]
+    #[error("it requires the cluster key, and this client has none; give the client the same `keys` as the nodes")]
     NeedsKey,
 }
 

@@ -209,7 +209,7 @@ pub enum FrameError {
         max_bytes: usize,
     },
     /// An unknown class byte.
-    #[error("the peer sent a frame of the unknown class {byte}")]
+    #[error("the peer sent a frame of unknown class {byte}")]
     UnknownClass {
         /// The class byte.
         byte: u8,

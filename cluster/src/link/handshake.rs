@@ -145,7 +145,7 @@ pub enum Refusal {
     },
     /// No protocol version in common.
     #[error(
-        "it speaks link protocol versions {min} to {max}, and this node speaks {PROTOCOL_MIN} to {PROTOCOL_MAX}; \
+        "it supports link protocol versions {min} to {max}, and this node supports {PROTOCOL_MIN} to {PROTOCOL_MAX}; \
          upgrade the older of the two"
     )]
     IncompatibleVersion {
@@ -157,7 +157,8 @@ pub enum Refusal {
     /// Another live process has the dialer's name.
     #[error(
         "a live node at {addr} (incarnation {incarnation}) already has this node's name; give this node another \
-         `name`, or stop the other process. A starting node keeps asking for `join_timeout`, because the other may have just died"
+         `name`, or stop the other process. A starting node keeps retrying for `join_timeout`, because the other may \
+         have just crashed"
     )]
     NameInUse {
         /// Where the other process is.
@@ -167,8 +168,8 @@ pub enum Refusal {
     },
     /// A higher incarnation of the dialer is known.
     #[error(
-        "it knows a newer incarnation of this node ({known}), probably because the clock of this machine was set back; this node \
-         takes a higher incarnation by itself"
+        "it knows a newer incarnation of this node ({known}), probably because the clock of this machine was set back; \
+         this node switches to a higher incarnation automatically"
     )]
     StaleIncarnation {
         /// The highest known incarnation.
@@ -176,14 +177,14 @@ pub enum Refusal {
     },
     /// The acceptor considers the dialer's incarnation Gone.
     #[error(
-        "it holds this node for gone, because this node was silent for the whole grace time or said goodbye; unless this node is \
-         leaving, it comes back under a new incarnation by itself"
+        "it considers this node Gone, because this node did not respond within the grace period or left gracefully; \
+         unless this node is leaving, it rejoins automatically with a new incarnation"
     )]
     Gone,
     /// Too many incarnations are known.
     #[error(
-        "the cluster is full: its gossip has room for {MAX_INCARNATIONS} incarnations; stop other nodes first (each counts for another \
-         half minute)"
+        "the cluster is full: gossip is limited to {MAX_INCARNATIONS} incarnations; stop other nodes first (each still \
+         counts for 30 seconds after it stops)"
     )]
     ClusterFull,
     /// The dialer expected another node at this address.
@@ -199,11 +200,12 @@ pub enum Refusal {
     #[error("that address is this node itself")]
     Yourself,
     /// The acceptor is starting or leaving, or has just established a link to the dialer.
-    #[error("it is starting or leaving, or has just made a link with this node; this node tries again")]
+    #[error("it is starting or leaving, or has just established a link with this node; this node will retry")]
     Unready,
     /// The acceptor does not have the dialer's first key. The dialer creates this refusal locally.
     #[error(
-        "it has not the key that this process seals with, or it belongs to another cluster; compare `keys` and `cluster` of both"
+        "it does not have the key that this process encrypts with, or it belongs to another cluster; compare `keys` \
+         and `cluster` on both sides"
     )]
     OtherKey,
 }
@@ -333,7 +335,7 @@ pub fn decode_prefix(prefix: &[u8; PREFIX_BYTES]) -> Result<(Versions, usize), H
 pub fn decode_hello(body: &[u8]) -> Result<Hello, HandshakeError> {
     let hello: Hello = codec::decode(body).map_err(|error| HandshakeError::Malformed(error.to_string()))?;
     if hello.cluster.is_empty() || hello.cluster.len() > MAX_CLUSTER_NAME_BYTES {
-        return Err(HandshakeError::Malformed("the cluster's name has a wrong length".to_owned()));
+        return Err(HandshakeError::Malformed("the cluster name has an invalid length".to_owned()));
     }
     if hello.alike.len() > MAX_ALIKE {
         return Err(HandshakeError::Malformed("it has too many settings".to_owned()));

@@ -107,7 +107,7 @@ impl Line {
         *lent.0.lock() = Inside { writer: Some(writer), is_open: true, ..Inside::default() };
         self.changed.notified().await;
         let Inside { writer, left, .. } = std::mem::take(&mut *lent.0.lock());
-        (writer.expect("only its lender takes the writer"), left)
+        (writer.expect("only the task that lent the writer takes it back"), left)
     }
 
     /// Disables direct writes, waiting for one that is in progress. The link's task enables them again when it has

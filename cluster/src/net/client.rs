@@ -99,18 +99,18 @@ impl ClientDialer {
 
     async fn dial(&mut self, node: &str, role: Role) -> Result<Connected, String> {
         if !is_host_port(node) {
-            return Err("this is no address; it must be host:port, such as 10.0.0.1:7946".to_owned());
+            return Err("invalid address; it must be host:port, such as 10.0.0.1:7946".to_owned());
         }
         let addrs =
             self.world.network.resolve(node).await.map_err(|error| format!("it cannot be resolved: {error}"))?;
         let hello = encode(&role);
-        let mut reason = "the name has no address".to_owned();
+        let mut reason = "the name resolves to no address".to_owned();
         for addr in addrs.into_iter().take(MAX_ADDRS_PER_SEED) {
             match introduce(&*self.world.network, addr, CONNECT_TIMEOUT, &hello).await {
                 Ok((_, versions, _)) if VERSIONS.common(versions).is_none() => {
                     reason = format!(
-                        "the node there speaks versions {} to {} of the protocol, and clients need version {}; upgrade the older of \
-                         the two",
+                        "the node there supports protocol versions {} to {}, and clients need version {}; upgrade the \
+                         older of the two",
                         versions.min, versions.max, VERSIONS.max
                     );
                 }

@@ -20,11 +20,11 @@ use crate::link::handshake::{
 pub(crate) enum CallError {
     #[error("connecting failed: {0}")]
     Connect(io::Error),
-    #[error("connecting took longer than {0:?}")]
+    #[error("connecting timed out after {0:?}")]
     ConnectTimeout(Duration),
     #[error("the handshake failed: {0}")]
     Handshake(io::Error),
-    #[error("nothing answered the handshake within {0:?}")]
+    #[error("the handshake timed out after {0:?}")]
     HandshakeTimeout(Duration),
     #[error("{0}")]
     NotOurs(#[from] HandshakeError),

@@ -38,7 +38,8 @@ pub(crate) async fn run(hub: Rc<Hub>, listener: Box<dyn Listener>) {
             Ok((stream, from)) => receive(&hub, stream, from),
             Err(error) => {
                 if hub.is_news(format!("accept: {error}")) {
-                    warn!(node = %hub.config.node, %error, "this node could not accept a connection; it keeps trying, and warns once");
+                    warn!(node = %hub.config.node, %error, "this node could not accept a connection; it keeps \
+                        retrying, and this warning is logged once");
                 }
                 sleep(ACCEPT_PAUSE).await;
             }
@@ -89,7 +90,7 @@ async fn meet(
         Ok(Ok(Met::Refused)) => {}
         Ok(Err(reason)) => {
             hub.count(|stats| stats.garbage_handshakes += 1);
-            debug!(node = %hub.config.node, addr = %from, reason, "a connection was closed in its handshake");
+            debug!(node = %hub.config.node, addr = %from, reason, "a connection was closed during its handshake");
         }
         Err(_) => {
             hub.count(|stats| stats.garbage_handshakes += 1);
@@ -192,7 +193,8 @@ async fn greet_client(hub: &Hub, stream: &mut Box<dyn Stream>, from: SocketAddr,
             // A console retries as an operator and is then accepted, so this refusal is not logged.
             let comes_again = refusal == client::ClientRefusal::Unready && hub.admission.only_operators.get();
             if !comes_again && hub.is_news(format!("refused a client at {}: {refusal:?}", from.ip())) {
-                info!(node = %hub.config.node, addr = %from, "refused a client at {}, and told it: \"{refusal}\"", from.ip());
+                info!(node = %hub.config.node, addr = %from, "refused a client at {} with the reason: \
+                    \"{refusal}\"", from.ip());
             }
             (Reception::Refused(refusal), Met::Refused)
         }

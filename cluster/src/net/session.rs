@@ -71,7 +71,7 @@ pub(crate) async fn run(hub: &Rc<Hub>, stream: Box<dyn Stream>, link: &Link) {
             if !writing.is_finished() {
                 let _ = timeout(CONFIRM_TIMEOUT, writing).await;
             }
-            link.stop("the peer said goodbye");
+            link.stop("the peer left gracefully");
         }
         End::Lost(reason) => hub.drive(|core, now| core.handle_lost(now, link, &reason)),
     }
@@ -92,7 +92,8 @@ async fn read(hub: &Rc<Hub>, link: &Link, mut reader: ReadHalf<Box<dyn Stream>>)
             Ok(true) => return End::Goodbye,
             Err(error) => {
                 hub.count(|stats| stats.garbage_frames += 1);
-                warn!(node = %hub.config.node, peer = %link.peer().node, "this node closes the link with {}: {error}", link.peer().node);
+                warn!(node = %hub.config.node, peer = %link.peer().node, "closing the link with {}: \
+                    {error}", link.peer().node);
                 return End::Lost(error.to_string());
             }
         }

@@ -82,16 +82,16 @@ pub(super) async fn accept(mut stream: Box<dyn Stream>, seal: Seal) -> io::Resul
         // Read the request first: closing with unread data would reset the connection and lose the reply.
         stream.read_exact(&mut vec![0; length]).await?;
         answer(&mut stream, &needs_key(versions)).await?;
-        return Err(refused("it has no key of the cluster"));
+        return Err(refused("it has no cluster key"));
     }
     if length != MESSAGE_BYTES {
-        return Err(io::Error::other("the first message of a sealed connection has a wrong length"));
+        return Err(io::Error::other("the first message of an encrypted connection has an invalid length"));
     }
     let mut message = [0; MESSAGE_BYTES];
     stream.read_exact(&mut message).await?;
     let Some(mut state) = seal.keyring.keys().iter().find_map(|key| read_first(&seal, key, &message)) else {
         answer(&mut stream, &frame(SEALED_VERSIONS, &[])).await?;
-        return Err(refused("this node has not the key that it seals with, or it belongs to another cluster"));
+        return Err(refused("it encrypts with a key that this node does not have, or it belongs to another cluster"));
     };
     state.write_message(&[], &mut message).map_err(noise)?;
     answer(&mut stream, &frame(SEALED_VERSIONS, &message)).await?;

@@ -66,16 +66,16 @@ impl FromStr for Key {
 #[non_exhaustive]
 pub enum KeyError {
     /// The text is not base64.
-    #[error("a key is 32 bytes in base64; `headcount keygen` makes one")]
+    #[error("a key is 32 bytes in base64; `headcount keygen` generates one")]
     NotBase64,
     /// The decoded key is not 32 bytes long.
-    #[error("a key is 32 bytes in base64, and this one has {bytes}; `headcount keygen` makes one")]
+    #[error("a key is 32 bytes in base64, and this one has {bytes}; `headcount keygen` generates one")]
     Length {
         /// The decoded length in bytes.
         bytes: usize,
     },
     /// The list is empty or has more than 8 keys.
-    #[error("a node has 1 to {MAX_KEYS} keys, and not {count}")]
+    #[error("a node must have 1 to {MAX_KEYS} keys, not {count}")]
     Count {
         /// The number of keys given.
         count: usize,

@@ -82,7 +82,7 @@ impl Open {
             self.plain.resize(begin + length, 0);
             let opened = cipher.read_message(frame, &mut self.plain[begin..]);
             let opened = opened.map_err(|_| {
-                io::Error::new(ErrorKind::InvalidData, "a sealed frame was altered, or is not the next")
+                io::Error::new(ErrorKind::InvalidData, "an encrypted frame was modified or is out of sequence")
             })?;
             self.plain.truncate(begin + opened);
             self.sealed.advance(LENGTH_BYTES + length);

@@ -80,8 +80,8 @@ async fn another_key_and_another_cluster_are_refused_in_words_on_both_sides() {
     let ours = seal(&[&key(1)], KeyMode::Require, "a");
     for theirs in [seal(&[&key(2)], KeyMode::Require, "a"), seal(&[&key(1)], KeyMode::Require, "b")] {
         let [dialled, accepted] = talk(&ours, &theirs).await;
-        assert!(dialled.unwrap_err().contains("compare `keys` and `cluster` of both"));
-        assert!(accepted.unwrap_err().contains("has not the key that it seals with"));
+        assert!(dialled.unwrap_err().contains("compare `keys` and `cluster` on both sides"));
+        assert!(accepted.unwrap_err().contains("encrypts with a key that this node does not have"));
     }
 }
 

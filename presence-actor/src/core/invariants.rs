@@ -56,7 +56,7 @@ impl State {
     }
 
     fn check_entry(&self, key: &Blob, entry: &Entry) {
-        assert!(!entry.is_empty(), "(2) {key:?} is stored without a row");
+        assert!(!entry.is_empty(), "(2) {key:?} is stored without an entry");
         for (member, tags) in entry.set().into_iter().flat_map(|set| set.rows.iter()) {
             assert!(!tags.is_empty(), "(2) member {member:?}");
         }

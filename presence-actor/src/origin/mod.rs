@@ -111,7 +111,7 @@ impl Origins {
     pub(crate) fn forget(&mut self, ix: OriginIx) {
         self.set_bare(ix);
         let OriginState { origin, applied, .. } = *self.get(ix);
-        debug_assert_eq!(self.standing(ix), Standing::Gone, "{origin} is forgotten");
+        debug_assert_eq!(self.standing(ix), Standing::Gone, "{origin} must be Gone before it is forgotten");
         self.by_origin.remove(&origin);
         self.gone.remove(&origin);
         self.written.remove(&origin);

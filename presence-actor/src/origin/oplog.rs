@@ -61,7 +61,7 @@ impl Oplog {
         if !roomy {
             self.segments.push_back(Segment { first: seq, bytes: Vec::new(), ends: Vec::new(), round, sealed: false });
         }
-        let segment = self.segments.back_mut().expect("a segment was just made when there was none");
+        let segment = self.segments.back_mut().expect("a segment was just added if there was none");
         segment.round = round;
         let before = segment.bytes.len();
         write(&mut segment.bytes);

@@ -34,7 +34,7 @@ pub(crate) fn encode(topic: &[u8], payload: &[&[u8]]) -> Bytes {
 pub(crate) fn topic_of(mut message: &[u8]) -> &[u8] {
     match codec::take(&mut message) {
         Ok(Raw(topic)) => topic,
-        Err(error) => unreachable!("this node encoded it: {error}"),
+        Err(error) => unreachable!("this node encoded the message itself: {error}"),
     }
 }
 

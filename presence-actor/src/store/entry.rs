@@ -258,7 +258,9 @@ impl Entry {
         }
         match self {
             Self::Various(various) => various,
-            Self::String(_) | Self::Set(_) | Self::Hash(_) | Self::List(_) => unreachable!("it was just made so"),
+            Self::String(_) | Self::Set(_) | Self::Hash(_) | Self::List(_) => {
+                unreachable!("the value was just converted to `Various`")
+            }
         }
     }
 }

@@ -162,7 +162,7 @@ fn lists_locks_and_unique_counts_work_from_every_console() {
         assert_eq!(node.ask("HOMED INCR ticket"), [format!("(integer) {}", number + 1)]);
     }
     let refused = a.ask("OWNED SETNX x y");
-    assert!(refused[0].starts_with("(error) ERR this command writes at the key's home"), "{refused:?}");
+    assert!(refused[0].starts_with("(error) ERR this command writes on the key's home node"), "{refused:?}");
     let wrong = b.ask("LPOP lock");
     assert!(wrong[0].starts_with("(error) WRONGTYPE "), "{wrong:?}");
 }

@@ -145,7 +145,7 @@ fn nodes_that_leave_at_once_beside_a_dead_one_tell_neither_that_they_were_given_
         assert!(node.exit().success());
         let log = node.log();
         assert!(log.contains("not confirmed: c"), "{log}");
-        for untrue in ["given this node up", "long silence", "new incarnation", "goes on under", "may be lost"] {
+        for untrue in ["this node Gone", "long silence", "new incarnation", "is rejoining", "may be lost"] {
             assert!(!log.contains(untrue), "{log}");
         }
     }

@@ -10,16 +10,16 @@ fn a_node_without_its_fleet_says_why_it_is_not_ready_and_goes_on_when_told_to() 
     let door = free_address();
     let flags = ["--fleet-size", "3", "--join-timeout", "100ms", "--http", &door];
     let mut node = Plan::new("a").seeds([&Plan::new("elsewhere")]).flags(&flags).spawn();
-    let why = "waits for its fleet: 1 of 3 nodes (fleet_size) have met, and it needs 2";
+    let why = "is waiting for more nodes: 1 of 3 nodes (fleet_size) have connected, and it needs 2";
     node.logs(why);
-    assert!(!node.log().contains("goes on"), "{}", node.log());
+    assert!(!node.log().contains("continues"), "{}", node.log());
     assert_eq!(get(&door, "/health", "").0, 200);
     assert_eq!(get(&door, "/ready", ""), (503, format!("joining: this node {why}\n")));
     assert!(text(&ask(&node, &["MEMBERS"])).contains(why));
     assert!(text(&ask(&node, &["SCARD", "players"])).starts_with("(error) LOADING"));
     let emitter = headcount::Emitter::connect_to("test", node.address());
     let refused = tokio::runtime::Runtime::new().unwrap().block_on(emitter).unwrap_err();
-    assert!(refused.to_string().contains("takes no clients"), "{refused}");
+    assert!(refused.to_string().contains("is not accepting clients"), "{refused}");
 
     assert_eq!(text(&ask(&node, &["PROCEED"])), "OK\n");
     assert!(node.ready().ends_with("by=alone"));
@@ -34,12 +34,12 @@ fn two_of_three_with_another_key_begin_no_second_fleet() {
     let [old, new] = [keygen(), keygen()].map(|key| format!("keys = [{:?}]\nfleet_size = 3", key.trim()));
     // Before the old node: two that are refused from their start never get as far as accepting each other.
     let mut first = with(b, &new, &directory).spawn();
-    first.logs("listens at");
+    first.logs("is listening on");
     let survivor = with(a.clone().without_seeds(), &old, &directory).spawn();
     first.logs("refused this node");
     let mut second = with(c, &new, &directory).spawn();
     for node in [&first, &second] {
-        node.logs("2 of 3 nodes (fleet_size) have met, and it needs 3, because a node with other keys");
+        node.logs("2 of 3 nodes (fleet_size) have connected, and it needs 3, because a node with different keys");
     }
     survivor.kill();
     let _third = with(a, &new, &directory).start();
@@ -53,6 +53,6 @@ fn a_seed_with_another_key_learns_of_the_older_fleet_by_its_calls() {
     let [old, new] = [keygen(), keygen()].map(|key| format!("keys = [{:?}]\nfleet_size = 3", key.trim()));
     let seed = Plan::new("seed");
     let survivor = with(Plan::new("survivor").seeds([&seed]), &old, &directory).spawn();
-    survivor.logs("listens at");
-    with(seed, &new, &directory).spawn().logs("it needs 3, because a node with other keys or settings lives");
+    survivor.logs("is listening on");
+    with(seed, &new, &directory).spawn().logs("it needs 3, because a node with different keys or settings is running");
 }

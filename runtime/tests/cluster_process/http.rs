@@ -135,7 +135,10 @@ fn one_node_tells_of_all_that_are_up() {
     assert_eq!(troubled["b"]["answer"]["troubles"]["a"], "silent", "{troubled}");
     assert!(troubled["a"].is_null(), "who is silent is not asked: {troubled}");
     let warnings = troubled["b"]["answer"]["warnings"].as_array().unwrap();
-    assert!(warnings.iter().any(|warning| warning["text"].as_str().unwrap().contains("is silent")), "{warnings:?}");
+    assert!(
+        warnings.iter().any(|warning| warning["text"].as_str().unwrap().contains("is not responding;")),
+        "{warnings:?}"
+    );
 }
 
 #[test]

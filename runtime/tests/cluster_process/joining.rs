@@ -25,7 +25,7 @@ fn a_node_without_seeds_is_ready_as_the_first() {
     assert_eq!(line, format!("ready a {} cluster=test members=1 by=first", node.plan.address));
     node.logs("no seeds are set");
     let told = node.log_lines("no seeds are set");
-    assert!(told[0].contains(" INFO ") && told[0].contains("give every node the same `seeds`"), "{told:?}");
+    assert!(told[0].contains(" INFO ") && told[0].contains("set the same `seeds` on every node"), "{told:?}");
 }
 
 /// Nodes that all have only themselves as seeds are clusters of one each, which an operator must learn from the log.
@@ -33,8 +33,8 @@ fn a_node_without_seeds_is_ready_as_the_first() {
 fn a_node_whose_seeds_name_only_itself_warns_that_it_serves_alone() {
     let plan = Plan::new("a");
     let mut node = plan.clone().seeds([&plan]).start();
-    node.logs("the seed list has only this node itself");
-    let told = node.log_lines("the seed list has only this node itself");
+    node.logs("the seed list contains only this node");
+    let told = node.log_lines("the seed list contains only this node");
     assert!(told[0].contains(" WARN ") && told[0].contains(&plan.address), "{told:?}");
     assert!(told[0].contains("add other nodes to `seeds`"), "{told:?}");
     let mut second = Plan::new("b").seeds([&plan]).start();
@@ -132,7 +132,7 @@ fn a_seed_that_has_left_is_missing_and_was_reached() {
     let b = Plan::new("b");
     let a = Plan::new("a").seeds([&b]).flags(&["--join-timeout", "2s"]);
     let mut first = a.spawn();
-    first.logs(&format!("seed {} does not answer", b.address));
+    first.logs(&format!("seed {} is not responding", b.address));
     let mut second = b.seeds([&a]).start();
     first.ready();
     second.send("QUIT\n");

@@ -35,14 +35,14 @@ fn a_node_without_the_key_and_one_with_another_are_refused_in_words_and_see_noth
     let mut wrong = with(Plan::new("wrong").seeds(&members), &format!("keys = [{other:?}]"), &directory).spawn();
     for (stranger, words) in [
         (&mut bare, "its `keys` is set, and this node's is not set"),
-        (&mut wrong, "it has not the key that this process seals with"),
+        (&mut wrong, "it does not have the key that this process encrypts with"),
     ] {
         assert_eq!(stranger.exit().code(), Some(1));
         let error = stranger.error();
         assert!(error.contains("refused this node") && error.contains(words), "{error}");
     }
-    nodes[0].logs("it has no key of the cluster");
-    nodes[0].logs("this node has not the key that it seals with");
+    nodes[0].logs("it has no cluster key");
+    nodes[0].logs("it encrypts with a key that this node does not have");
     for node in &mut nodes {
         let members = node.ask("MEMBERS");
         assert_eq!((state_of(&members, "bare"), state_of(&members, "wrong")), (None, None));

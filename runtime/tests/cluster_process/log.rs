@@ -4,7 +4,8 @@ use rustix::process::Signal;
 
 use crate::process::{Node, Plan};
 
-const OF_THE_NETWORK: [&str; 4] = ["no gossip", "links with live nodes are broken", "no link can be made", "MTU"];
+const OF_THE_NETWORK: [&str; 4] =
+    ["gossip is arriving", "links with live nodes are broken", "this node cannot connect to", "MTU"];
 
 fn lose(count: usize, killed: usize) {
     let plans: Vec<Plan> = (0..count).map(|index| Plan::new(&format!("n{index}"))).collect();
@@ -24,9 +25,9 @@ fn lose(count: usize, killed: usize) {
     for node in others {
         node.logs(&format!("the link with {} ended: the peer sent nothing", frozen.plan.name));
         for lost in &plans[others.len()..] {
-            let silent = format!("{} is silent", lost.name);
+            let silent = format!("{} is not responding", lost.name);
             node.logs(&silent);
-            assert!(node.log_lines(&silent)[0].contains("Start it again"));
+            assert!(node.log_lines(&silent)[0].contains("Restart it"));
         }
     }
     frozen.signal(Signal::CONT);

@@ -113,7 +113,7 @@ async fn a_cluster_that_it_cannot_reach_is_an_error_that_says_why_at_each_addres
     let cases = [
         (address(&node), "it belongs to the cluster \"headcount\", and not to \"other\""),
         (http, "does not speak headcount's link protocol"),
-        (released, "speaks versions 1 to 1 of the protocol, and clients need version 101; upgrade"),
+        (released, "supports protocol versions 1 to 1, and clients need version 101; upgrade"),
         (closed, "the handshake failed"),
         ("127.0.0.1".to_owned(), "must be host:port"),
     ];
@@ -213,7 +213,7 @@ async fn a_thousand_silent_clients_are_bounded_and_hinder_no_node() {
     assert_eq!(other.linked().len(), 1);
 
     let (connected, refused) = dialer.search().await;
-    assert!(connected.is_none() && refused[0].1.contains("it has 512 clients, which is its limit"), "{refused:?}");
+    assert!(connected.is_none() && refused[0].1.contains("it has reached its limit of 512 clients"), "{refused:?}");
     eventually("they are counted", async || {
         let stats = node.stats().cluster;
         (stats.clients, stats.refused_clients) == (MAX_CLIENTS, 1)

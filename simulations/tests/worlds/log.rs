@@ -97,7 +97,7 @@ fn a_killed_node_is_the_only_one_that_is_blamed() {
             }
             world.run_for(5 * SECOND);
             assert_blames_only("n2");
-            assert!(!warnings_with("n2 is silent").is_empty());
+            assert!(!warnings_with("n2 is not responding").is_empty());
         });
     }
 }

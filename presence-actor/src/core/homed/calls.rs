@@ -209,7 +209,7 @@ impl State {
         let (open, limit) = (self.homed.calls.open.len(), self.limits.max_homed_calls);
         if open >= limit {
             return Err(Error::TooMany {
-                what: "calls to keys' homes",
+                what: "pending atomic commands",
                 count: open + 1,
                 limit,
                 name: "max_homed_calls",

@@ -83,15 +83,13 @@ fn number_of(voters: &[&str]) -> u64 {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ForgetError {
     /// The node is Up.
-    #[error("it is up: let it leave, or stop it")]
+    #[error("it is up: shut it down gracefully, or stop its process")]
     Up,
     /// The node is a voter. It counts towards the majority whichever process runs under its name.
-    #[error(
-        "it is one of the voters: start a process under its name, which takes its place, or change `voters` on all nodes"
-    )]
+    #[error("it is a voter: replace it by starting a process under its name, or change `voters` on all nodes")]
     Voter,
     /// No node with this name is Down, has timed out, or is an absent persistent node.
-    #[error("no node that is down or was given up has this name")]
+    #[error("no node with this name is down or has timed out")]
     Unknown,
 }
 

@@ -20,7 +20,7 @@ impl State {
     /// The nodes from which home nodes are chosen.
     pub(super) fn view(&self) -> &View {
         let view = self.homed.view.get_or_init(|| self.make_view());
-        debug_assert_eq!(*view, self.make_view(), "a change of the view was not noted");
+        debug_assert_eq!(*view, self.make_view(), "the view changed without being recorded");
         view
     }
 

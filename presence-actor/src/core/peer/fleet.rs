@@ -36,8 +36,12 @@ pub struct Shortfall {
 impl fmt::Display for Shortfall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { met, needed, size, is_refused } = self;
-        let reason = if *is_refused { ", because a node with other keys or settings lives" } else { "" };
-        write!(f, "waits for its fleet: {met} of {size} nodes (fleet_size) have met, and it needs {needed}{reason}")
+        let reason = if *is_refused { ", because a node with different keys or settings is running" } else { "" };
+        write!(
+            f,
+            "is waiting for more nodes: {met} of {size} nodes (fleet_size) have connected, and it needs \
+             {needed}{reason}"
+        )
     }
 }
 

@@ -104,7 +104,8 @@ impl State {
     pub(crate) fn give_up_slow_load(&mut self) {
         let is_slow = |load: &&Load| load.merge.is_none() && self.life.round() >= load.heard_in + PATIENCE_ROUNDS;
         if let Some(load) = self.loading.load.as_ref().filter(is_slow) {
-            tracing::warn!(node = %self.name(), peer = %load.from, "a peer has stopped sending its snapshot; asking for another one");
+            tracing::warn!(node = %self.name(), peer = %load.from, "a peer has stopped sending its snapshot; \
+                requesting another one");
             self.loading.end();
         }
     }
@@ -158,7 +159,7 @@ impl State {
         if !load.chunks.is_empty() {
             if let Err(error) = self.merge_chunks(merge, &mut load.chunks) {
                 // The rest is as good as what came; the vector is not joined, so nothing is taken for known.
-                tracing::warn!(node = %self.name(), %error, "a snapshot is malformed and is dropped");
+                tracing::warn!(node = %self.name(), %error, "dropped a malformed snapshot");
                 self.stats.garbage_frames += 1;
                 self.loading.litter = Some(load);
                 return;

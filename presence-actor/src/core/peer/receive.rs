@@ -337,7 +337,7 @@ impl State {
     /// Processes the next slice where the caller cannot close the link, so errors are only logged.
     pub(crate) fn work_on_rest(&mut self, now: WallMs) {
         if let Err(error) = self.handle_rest(now) {
-            tracing::warn!(node = %self.name(), %error, "a waiting operation is malformed");
+            tracing::warn!(node = %self.name(), %error, "a queued operation is malformed");
         }
     }
 

@@ -53,7 +53,7 @@ impl State {
         let Some(peer) = self.peers.get_mut(from) else { return Ok(()) };
         let parcel = &mut peer.link.parcel;
         if parcel.len() + part.len() > MAX_PARTED_BYTES {
-            return Err(CodecError::malformed("a message longer than any may be"));
+            return Err(CodecError::malformed("a message exceeds the maximum length"));
         }
         parcel.extend_from_slice(part);
         if !is_last {
@@ -96,7 +96,7 @@ impl State {
             let applied = self.origins.applied(from);
             while let Some(frame) = self.early.take(from, applied) {
                 if let Err(error) = self.hand_out(from, &frame.messages) {
-                    unreachable!("it was decoded when it came: {error}");
+                    unreachable!("the message was decoded successfully on arrival: {error}");
                 }
             }
         }

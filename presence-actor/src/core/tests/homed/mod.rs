@@ -573,7 +573,7 @@ fn calls_and_blocked_pops_have_a_cap() {
     let name = world.key_of(0);
     let mut calls: Vec<Call> = (0..3).map(|_| world.call(1, pop(&name))).collect();
     assert!(calls[..2].iter_mut().all(|call| call.outcome().is_none()));
-    let over = Error::TooMany { what: "calls to keys' homes", count: 3, limit: 2, name: "max_homed_calls" };
+    let over = Error::TooMany { what: "pending atomic commands", count: 3, limit: 2, name: "max_homed_calls" };
     assert_eq!(calls[2].outcome(), Some(Err(over)));
     let _first = world.wait(1, &["empty"]);
     let now = world.now;
