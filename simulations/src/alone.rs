@@ -31,7 +31,7 @@ pub fn alone<T: Send + 'static>(seed: u64, work: impl FnOnce() -> T + Send + 'st
         catch_unwind(AssertUnwindSafe(work)).map_err(|panic| SAID.take().unwrap_or_else(|| words_of(&*panic)))
     };
     let thread = thread::Builder::new().name(THREAD.to_owned()).stack_size(STACK_BYTES).spawn(work);
-    let thread = thread.map_err(|error| format!("there is no thread to simulate on: {error}"))?;
+    let thread = thread.map_err(|error| format!("cannot start the simulation thread: {error}"))?;
     thread.join().unwrap_or_else(|panic| Err(words_of(&*panic)))
 }
 
@@ -53,7 +53,7 @@ fn keep_panics_quiet() {
 
 fn words_of(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
-    text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "a panic without words".to_owned())
+    text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "a panic without a message".to_owned())
 }
 
 #[cfg(test)]

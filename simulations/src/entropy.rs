@@ -28,7 +28,10 @@ pub fn derive(seed: u64, purpose: u64) -> u64 {
 /// # Panics
 /// When this process asks another function for randomness than ours: a history would then differ each time.
 pub fn arm(seed: u64) {
-    assert!(is_interposed(), "`getrandom` is not the one of this crate: simulations need Linux and a dynamic loader");
+    assert!(
+        is_interposed(),
+        "`getrandom` is not intercepted by this crate: simulations need Linux and a dynamic loader"
+    );
     STREAM.set(Some(seed));
 }
 

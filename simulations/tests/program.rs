@@ -38,22 +38,23 @@ fn who_asks_for_what_makes_no_sense_is_told_what_does() {
     let no_plan = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
     for (line, told) in [
         ("run --scenario split-brian", "did you mean \"split-brain\"?"),
-        ("swarm --scenario zzz", "There are storm, "),
-        ("run --scenario meta", "there is no scenario \"meta\"; that is a command of its own: "),
+        ("swarm --scenario zzz", "The scenarios are storm, "),
+        ("run --scenario meta", "there is no scenario \"meta\"; it is a subcommand: "),
         ("run --seed minus", "invalid value 'minus' for '--seed"),
         ("run --report /nowhere/at/all.html", "/nowhere/at/all.html cannot be written"),
-        (&format!("replay {no_plan}"), "Cargo.toml is not JSON: expected value at line 1 column 2"),
+        (&format!("replay {no_plan}"), "Cargo.toml is not valid JSON: expected value at line 1 column 2"),
         (&format!("replay {no_plan}"), "`run --plan FILE.json` and `shrink` write plans"),
         (&format!("replay {no_plan} --seed 9"), "cannot be used with"),
         (&format!("shrink {no_plan} --nodes 3"), "cannot be used with"),
         ("replay /nowhere/plan.json", "/nowhere/plan.json cannot be read"),
         (
             "replay 7",
-            "7 cannot be read: No such file or directory (os error 2); a plan's file is expected here, and a seed as `--seed 7`",
+            "7 cannot be read: No such file or directory (os error 2); this argument is a plan file, so \
+             pass a seed as `--seed 7`",
         ),
-        ("swarm --seeds 0", "'0' for '--seeds <SEEDS>': a whole number is expected, 1 or more"),
-        ("shrink --seed 1 --minutes 1 --output /nowhere/x.json", "breaks no promise"),
-        ("run --world full --nodes 50", "the full world takes at most 20 nodes"),
+        ("swarm --seeds 0", "'0' for '--seeds <SEEDS>': expected an integer, 1 or more"),
+        ("shrink --seed 1 --minutes 1 --output /nowhere/x.json", "violates no guarantee"),
+        ("run --world full --nodes 50", "the full world supports at most 20 nodes"),
     ] {
         let output = program(line);
         let words = String::from_utf8(output.stderr).unwrap();
@@ -71,13 +72,13 @@ fn a_plan_that_cannot_be_played_is_refused_with_the_reason() {
     assert!(program(&format!("replay {written}")).status.success());
     let plan: Value = serde_json::from_str(&fs::read_to_string(written).unwrap()).unwrap();
     for (field, value, told) in [
-        ("/nodes", json!(0), "a plan of 0 nodes tests nothing; its `nodes` has to be 1 or more"),
+        ("/nodes", json!(0), "a plan of 0 nodes tests nothing; its `nodes` must be 1 or more"),
         ("/nodes", json!(1), "there is no node "),
-        ("/nodes", json!("three"), "is no plan: invalid type"),
+        ("/nodes", json!("three"), "is not a valid plan: invalid type"),
         ("/scenario", json!("strom"), "there is no scenario \"strom\"; did you mean \"storm\"?"),
         ("/settings/gossip_ms", json!(0), "its `gossip_ms` is 0"),
-        ("/settings/max_memory_bytes", json!(0), "no node takes its settings"),
-        ("/settings/latency_ms", json!([10, 1]), "upside down"),
+        ("/settings/max_memory_bytes", json!(0), "its node settings are invalid"),
+        ("/settings/latency_ms", json!([10, 1]), "the minimum must not exceed the maximum"),
         ("/steps/0/at_ms", json!(59_999), "step 2 of "),
     ] {
         let mut plan = plan.clone();
@@ -87,7 +88,7 @@ fn a_plan_that_cannot_be_played_is_refused_with_the_reason() {
             let output = program(&line);
             let words = String::from_utf8(output.stderr).unwrap();
             assert_eq!(output.status.code(), Some(2), "{line}: {words}");
-            assert!(words.contains("unsound.json is no plan: ") && words.contains(told), "{field}: {words}");
+            assert!(words.contains("unsound.json is not a valid plan: ") && words.contains(told), "{field}: {words}");
         }
     }
 }
@@ -108,16 +109,16 @@ fn whose_words_nobody_reads_ends_quietly_and_says_nothing_of_promises() {
 fn a_promise_of_which_nothing_was_judged_is_not_called_kept() {
     let output = program("run --scenario storm --seed 1 --minutes 1");
     let said = String::from_utf8(output.stdout).unwrap();
-    assert!(said.contains("not put to the test"), "{said}");
-    assert!(!said.contains(" 0 judged"), "{said}");
+    assert!(said.contains("not exercised"), "{said}");
+    assert!(!said.contains(" 0 checks"), "{said}");
 }
 
 /// A short swarm says in one line that it is short, instead of listing what never occurred.
 #[test]
 fn a_short_swarm_says_in_a_line_that_it_is_short_and_each_promise_in_words() {
     for (line, told) in [
-        ("swarm --seeds 2 --nodes 3", "2 seeds are too few for all kinds of faults and promises: "),
-        ("swarm --seeds 1 --scenario flood", "one scenario does not cover all kinds of faults and promises: "),
+        ("swarm --seeds 2 --nodes 3", "2 seeds are too few to cover all kinds of faults and guarantees: "),
+        ("swarm --seeds 1 --scenario flood", "one scenario does not cover all kinds of faults and guarantees: "),
     ] {
         let output = program(&format!("{line} --minutes 1 --jobs 1"));
         let said = String::from_utf8(output.stdout).unwrap();
@@ -148,7 +149,7 @@ fn a_swarm_that_ctrl_c_ends_says_with_which_seed_to_go_on() {
     let told = said.lines().last().unwrap();
     let judged: u64 = told.strip_prefix("interrupted: ").unwrap().split(' ').next().unwrap().parse().unwrap();
     let (from, rest) = (100 + judged, 1_000_000 - judged);
-    assert!(told.contains(&format!("go on with --from {from}: ")), "{told}");
+    assert!(told.contains(&format!("continue with --from {from}: ")), "{told}");
     assert!(
         told.ends_with(&format!("swarm --from {from} --seeds {rest} --minutes 1 --world core --nodes 3 --jobs 1")),
         "{told}"

@@ -17,8 +17,10 @@ use crate::plan::{Ask, Via};
 
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
-    let mut verdict =
-        Verdict::of("writes", "nothing that was acknowledged is lost while a node that has or had to have it lives");
+    let mut verdict = Verdict::of(
+        "writes",
+        "no acknowledged write is lost while a node that has it, or was required to have it, is running",
+    );
     let Some(last) = history.samples.last().filter(|last| last.at >= history.calm_at && last.is_whole()) else {
         return verdict;
     };
@@ -32,8 +34,13 @@ pub(super) fn check(history: &History) -> Verdict {
         }
         verdict.judge(!is_lost(last, author, numbers.1), last.at, || {
             format!(
-                "client {} was answered `{}` at {:?} ms by n{} ({author}), which wrote numbers {numbers:?} and {} nodes had to have; at the end it is not known",
-                asked.client, asked.ask, asked.answer.as_ref().map(|(at, _)| at), asked.node, asked.holders
+                "client {} had `{}` acknowledged at {:?} ms by n{} ({author}); it wrote sequence numbers {numbers:?} \
+                 and {} nodes had to have it, but it is missing at the end",
+                asked.client,
+                asked.ask,
+                asked.answer.as_ref().map(|(at, _)| at),
+                asked.node,
+                asked.holders
             )
         });
     }
@@ -55,7 +62,8 @@ fn too_early(history: &History, verdict: &mut Verdict) {
         let others = history.processes.iter().filter(|process| has_ended(process) || was_unknown(process)).count();
         verdict.judge(had_by + others >= asked.holders, *at, || {
             format!(
-                "client {} was answered `{}` at {at} ms by n{}, which {} nodes had to have by then, and {had_by} had",
+                "client {} had `{}` acknowledged at {at} ms by n{}; {} nodes had to have it by then, but only {had_by} \
+                 did",
                 asked.client, asked.ask, asked.node, asked.holders
             )
         });

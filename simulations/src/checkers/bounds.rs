@@ -20,14 +20,14 @@ const ROW_BYTES: usize = 512;
 
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
-    let mut verdict = Verdict::of("G9", "every cap holds under overload");
+    let mut verdict = Verdict::of("G9", "every limit holds under overload");
     let caps = Caps::of(history);
     for sample in &history.samples {
         let origins = caps.origins(sample.at);
         for (node, seen) in sample.running() {
             for (what, is, cap) in caps.gauges(origins, seen) {
                 verdict.judge(is <= cap, sample.at, || {
-                    format!("n{node} ({}): {what} is {is}, over its cap of {cap}", seen.origin)
+                    format!("n{node} ({}): {what} is {is}, over its limit of {cap}", seen.origin)
                 });
             }
         }
@@ -36,7 +36,7 @@ pub(super) fn check(history: &History) -> Verdict {
     refusals(history, &mut verdict);
     backlogs(history, &mut verdict);
     let settings = &history.plan.settings;
-    waits(history, ("calls to homes", settings.max_homed_calls), is_homed, &mut verdict);
+    waits(history, ("atomic commands", settings.max_homed_calls), is_homed, &mut verdict);
     waits(history, ("blocked pops", settings.max_blocked_pops), is_blocked, &mut verdict);
     verdict
 }
@@ -56,7 +56,7 @@ fn histories_kept(history: &History, verdict: &mut Verdict) {
             if is_steady && !seen.paused {
                 let is = seen.stats.oplog_bytes;
                 verdict.judge(is <= cap, sample.at, || {
-                    format!("n{node} ({}): oplog_bytes is {is}, over its cap of {cap}", seen.origin)
+                    format!("n{node} ({}): oplog_bytes is {is}, over its limit of {cap}", seen.origin)
                 });
             }
         }
@@ -152,7 +152,12 @@ fn waits(history: &History, (what, cap): (&str, usize), is_meant: fn(&Ask) -> bo
         open.retain(|former| waits_until(former) > begun);
         open.push(asked);
         verdict.judge(open.len() <= cap, begun, || {
-            format!("n{} ({process}) has {} {what} open, {cap} may be: {:?}", asked.node, open.len(), open)
+            format!(
+                "n{} ({process}) has {} {what} pending, over the limit of {cap}: {:?}",
+                asked.node,
+                open.len(),
+                open
+            )
         });
     }
 }
@@ -169,7 +174,7 @@ fn refusals(history: &History, verdict: &mut Verdict) {
         let is_taken = matches!(asked.answer, Some((_, Ok(_))));
         verdict.judge(!is_taken, asked.at, || {
             format!(
-                "client {} on n{} was granted `{}`, though {} bytes of {cap} were used",
+                "client {} on n{} was allowed to run `{}`, although {} bytes of {cap} were used",
                 asked.client, asked.node, asked.ask, asked.memory_bytes
             )
         });
@@ -204,7 +209,7 @@ fn backlogs(history: &History, verdict: &mut Verdict) {
     }
     for ((client, topic, ..), (at, count)) in found {
         verdict.judge(count <= cap, at, || {
-            format!("client {client} found {count} messages of {topic:?} that had waited, {cap} may wait")
+            format!("client {client} found {count} queued messages of {topic:?}, over the limit of {cap}")
         });
     }
 }

@@ -26,7 +26,7 @@ const SMALL_BYTES: usize = 1_024;
 
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
-    let mut verdict = Verdict::of("calm", "who asks in a whole cluster is answered, and soon");
+    let mut verdict = Verdict::of("calm", "a healthy cluster answers every request promptly");
     let Some(last) = history.samples.last() else { return verdict };
     let stability = Stability::of(history);
     // Start at the probes: time advances in ticks, so the plan's last request may run just after faults stop.
@@ -49,7 +49,8 @@ pub(super) fn check(history: &History) -> Verdict {
             answer.is_some_and(|(at, answer)| *at < by && matches!(answer, Ok(reply) if *reply != Reply::Nil));
         verdict.judge(is_answered, by, || {
             format!(
-                "client {} asked n{} at {} ms, in a whole cluster, `{}`, which was to be done within {within_ms} ms, and was answered {:?}",
+                "client {} sent n{} at {} ms, in a healthy cluster, `{}`, which had to complete within {within_ms} ms; \
+                 the reply was {:?}",
                 asked.client, asked.node, asked.at, asked.ask, asked.answer
             )
         });

@@ -48,7 +48,7 @@ pub(super) fn check(history: &History) -> Verdict {
         if last.at >= history.calm_at + TOGETHER_MS {
             verdict.breach(last.at, || {
                 format!(
-                    "{} ms after the storm the nodes are still not together:\n{}",
+                    "{} ms after faults stopped, the nodes are still not fully connected:\n{}",
                     last.at - history.calm_at,
                     last.apart()
                 )
@@ -58,7 +58,7 @@ pub(super) fn check(history: &History) -> Verdict {
     };
     verdict.judge(first.at <= history.calm_at + TOGETHER_MS, first.at, || {
         format!(
-            "the nodes were together only {} ms after the storm, {TOGETHER_MS} are allowed",
+            "the nodes were fully connected only {} ms after faults stopped; the limit is {TOGETHER_MS} ms",
             first.at - history.calm_at
         )
     });
@@ -71,7 +71,7 @@ pub(super) fn check(history: &History) -> Verdict {
         }
         verdict.judge(sample.at <= equal_at + allowed, sample.at, || {
             format!(
-                "the nodes are together since {} ms and have differed for {} ms:\n{}",
+                "the nodes have been fully connected since {} ms and have differed for {} ms:\n{}",
                 first.at,
                 sample.at - equal_at,
                 sample.rows()
@@ -86,7 +86,7 @@ pub(super) fn check(history: &History) -> Verdict {
 fn needs_no_repair(history: &History, verdict: &mut Verdict) {
     for sample in &history.samples {
         if let Some((node, _)) = sample.running().find(|(_, seen)| seen.stats.differing_rows > 0) {
-            return verdict.breach(sample.at, || format!("n{node} has found rows that differ from a peer's"));
+            return verdict.breach(sample.at, || format!("n{node} found entries that differ from a peer's"));
         }
     }
 }
@@ -120,7 +120,7 @@ fn same_sight(history: &History, last: &Sample, verdict: &mut Verdict) {
         for (key, shown) in seen.keys.iter().filter(|(key, _)| !mortal.contains(*key)) {
             let same = other.keys.get(key);
             verdict.judge(same == Some(shown), last.at, || {
-                format!("of the same rows n{first} shows {shown:?} under {key}, and n{node} shows {same:?}")
+                format!("with identical entries, n{first} shows {shown:?} under {key}, but n{node} shows {same:?}")
             });
         }
     }
@@ -161,7 +161,7 @@ impl Sample {
     fn rows(&self) -> String {
         let line = |(node, seen): (usize, &crate::history::Seen)| {
             format!(
-                "  n{node} ({}): digest {:016x}, {} keys, {} rows, vector {:?}",
+                "  n{node} ({}): digest {:016x}, {} keys, {} entries, vector {:?}",
                 seen.origin, seen.digest, seen.stats.keys, seen.stats.rows, seen.vector
             )
         };

@@ -25,7 +25,7 @@ struct Set<'a> {
 
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
-    let mut verdict = Verdict::of("deadlines", "what has a life is shown until its deadline, and not from then on");
+    let mut verdict = Verdict::of("deadlines", "a key with a TTL is visible until its deadline, and not afterwards");
     let clocks = Clocks::of(history);
     let mut keys: BTreeMap<Bytes, Vec<(&Asked, Command)>> = BTreeMap::new();
     for asked in history.asked.iter().filter(|asked| asked.begun.is_some()) {
@@ -70,7 +70,8 @@ fn judge(key: &Bytes, sets: &[Set<'_>], clocks: &Clocks, (asked, reply): (&Asked
     let seen: Vec<&Set> = sets.iter().filter(|set| asked.has_seen(set.asked)).collect();
     let told = |what: &str, set: &Set| {
         format!(
-            "client {} on n{} asked `{}` at {} ms and was answered {reply:?}; of {key:?} {what} {:?} at {} ms, for until {:?} ms",
+            "client {} on n{} sent `{}` at {} ms and received {reply:?}; for {key:?}, {what} {:?} at {} ms, with the \
+             deadline {:?} ms",
             asked.client,
             asked.node,
             asked.ask,
@@ -84,7 +85,7 @@ fn judge(key: &Bytes, sets: &[Set<'_>], clocks: &Clocks, (asked, reply): (&Asked
     if let Reply::Bulk(value) = reply
         && let Some(set) = seen.iter().find(|set| set.value == *value)
     {
-        verdict.judge(!now.is_from(set.deadline), asked.at, || told("it was set by client", set));
+        verdict.judge(!now.is_from(set.deadline), asked.at, || told("the expired value was set by client", set));
     }
     // Find a write that had seen all the others, so that only its own deadline can remove it.
     let last =
@@ -92,6 +93,8 @@ fn judge(key: &Bytes, sets: &[Set<'_>], clocks: &Clocks, (asked, reply): (&Asked
     if let Some(set) = last
         && clocks.between(set.asked.done_at(), asked.done_at()).is_before(set.deadline)
     {
-        verdict.judge(*reply == Reply::Bulk(set.value.clone()), asked.at, || told("the last was set by client", set));
+        verdict.judge(*reply == Reply::Bulk(set.value.clone()), asked.at, || {
+            told("the latest value was set by client", set)
+        });
     }
 }

@@ -19,7 +19,8 @@ const SHOWN_MS: u64 = 2_000;
 
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
-    let mut verdict = Verdict::of("G3", "a live owner's rows are visible everywhere within 2 s of a heal");
+    let mut verdict =
+        Verdict::of("G3", "a live owner's entries are visible everywhere within 2 s of a partition healing");
     let owned: Vec<Owned> = owned::rows(history);
     let mut rows: Vec<Present> = owned.iter().filter_map(|owned| Present::of(history, owned)).collect();
     let mut together_since = None;
@@ -97,7 +98,7 @@ fn given_up<'a>(history: &'a History, process: &Process, verdict: &mut Verdict) 
     verdict.judge(at >= since + history.plan.settings.grace_ms, at, || {
         let nodes: Vec<usize> = observers.iter().map(|(node, _)| *node).collect();
         format!(
-            "n{} ({}) lives, and nodes {nodes:?} gave it up, which had it Up at {since} ms",
+            "n{} ({}) is running, but nodes {nodes:?} declared it Gone, although they considered it Up at {since} ms",
             process.node, process.origin
         )
     });
@@ -162,9 +163,10 @@ fn begins_to_end(history: &History, origin: Origin) -> u64 {
 }
 
 fn hidden(owned: &Owned, node: usize, seen: &Seen, is_due: bool) -> String {
-    let why = if is_due { "the nodes are together" } else { "it holds the owner for Up and knows the write" };
+    let why = if is_due { "the nodes are fully connected" } else { "it considers the owner Up and has the write" };
     format!(
-        "n{node} ({}) does not show {:?}, which client {} wrote on n{} at {} ms and nobody took away, though {why}; owners {:?}, members {:?}",
+        "n{node} ({}) does not show {:?}, which client {} wrote on n{} at {} ms and nobody removed, although {why}; \
+         owners {:?}, members {:?}",
         seen.origin, owned.row, owned.by.client, owned.by.node, owned.by.at, owned.owners, seen.members
     )
 }

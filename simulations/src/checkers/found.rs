@@ -14,7 +14,8 @@ use crate::history::History;
 
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
-    let mut verdict = Verdict::of("found", "who hears a message finds what its publisher wrote before it");
+    let mut verdict =
+        Verdict::of("found", "a subscriber that receives a message can read what its publisher wrote before it");
     let mut published: BTreeMap<(Bytes, Bytes), Vec<Published>> = BTreeMap::new();
     for one in history.asked.iter().filter_map(publication) {
         published.entry((one.topic.clone(), one.message.clone())).or_default().push(one);
@@ -27,7 +28,8 @@ pub(super) fn check(history: &History) -> Verdict {
         let found = heard.saw.get(&author).copied().unwrap_or_default();
         verdict.judge(found >= written, heard.at, || {
             format!(
-                "client {} on n{} hears {payload:?}, before which n{} ({author}) had written {written} operations, and finds {found} of them",
+                "client {} on n{} received {payload:?}, before which n{} ({author}) had written {written} operations, \
+                 but sees only {found} of them",
                 heard.client, heard.node, one.asked.node
             )
         });

@@ -20,7 +20,7 @@ const PROBED_WITHIN_MS: u64 = 2 * PROBE_MAX.as_millis() as u64;
 
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
-    let mut verdict = Verdict::of("ready", "who joins and says that it is ready has what the others knew");
+    let mut verdict = Verdict::of("ready", "a joining node that reports ready has the data that the other nodes had");
     let stability = Stability::of(history);
     for process in history.processes.iter().filter(|process| !goes_on(history, process)) {
         judge(&stability, process, &mut verdict);
@@ -69,7 +69,7 @@ fn judge(stability: &Stability, process: &Process, verdict: &mut Verdict) {
     let mut judge = |known: &Vector, at: u64, when: &dyn Fn() -> String| {
         verdict.judge(has_what_one_had(known, &others), at, || {
             format!(
-                "n{} ({}) began at {} ms and {} with {known:?}, which is less than any other had before: {:?}",
+                "n{} ({}) started at {} ms and {} with {known:?}, which is less than any other node had before: {:?}",
                 process.node,
                 process.origin,
                 process.from,
@@ -83,7 +83,7 @@ fn judge(stability: &Stability, process: &Process, verdict: &mut Verdict) {
     }
     let is_of_joiner = |asked: &&Asked| asked.ready && asked.process == Some(process.origin) && asked.at <= ready.at;
     for asked in history.asked.iter().filter(is_of_joiner) {
-        judge(&asked.saw, asked.at, &|| format!("says that it is ready when it is asked `{}`,", asked.ask));
+        judge(&asked.saw, asked.at, &|| format!("reports ready when it receives `{}`,", asked.ask));
     }
 }
 

@@ -30,7 +30,7 @@ const FORGETTING_ROUNDS: u64 = 2 * (25 + 25);
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
     let mut verdict =
-        Verdict::of("G8", "at rest: no pending requests, interest equals live subscriptions, history pruned");
+        Verdict::of("G8", "when idle: no pending requests, interest equals live subscriptions, history pruned");
     let Some(last) = history.samples.last() else { return verdict };
     let since = last.at.saturating_sub(REST_MS + QUIET_ROUNDS * history.plan.settings.gossip_ms);
     let gave_up = history.plan.calm_asks_at();
@@ -53,7 +53,7 @@ pub(super) fn check(history: &History) -> Verdict {
             let (is, expected) = (format!("{is:?}"), format!("{expected:?}"));
             verdict.judge(is == expected, last.at, || {
                 format!(
-                    "n{node} ({}) has been at rest since {since} ms, and its {what} is {is}, not {expected}",
+                    "n{node} ({}) has been idle since {since} ms, and its {what} is {is}, not {expected}",
                     seen.origin
                 )
             });
@@ -92,7 +92,7 @@ fn unseen_keys(history: &History, last: &Sample, verdict: &mut Verdict) {
         let shown = former.keys.values().filter(|shown| **shown != Shown::Missing).count();
         verdict.judge(seen.stats.keys <= shown, last.at, || {
             format!(
-                "n{node} ({}) is at rest and stores {} keys, of which readers saw {shown}",
+                "n{node} ({}) is idle and stores {} keys, of which readers saw {shown}",
                 seen.origin, seen.stats.keys
             )
         });
@@ -114,7 +114,10 @@ fn the_dead(history: &History, last: &Sample, verdict: &mut Verdict) {
     }
     if let Some((node, seen)) = last.running().find(|(_, seen)| seen.held) {
         verdict.judge(was_somebody_silent(history), last.at, || {
-            format!("n{node} ({}) keeps all who are dead for somebody who was silent, and nobody was", seen.origin)
+            format!(
+                "n{node} ({}) retains all dead origins for a node that timed out, but no node timed out",
+                seen.origin
+            )
         });
         return;
     }
@@ -129,7 +132,7 @@ fn the_dead(history: &History, last: &Sample, verdict: &mut Verdict) {
         for origin in dead {
             verdict.judge(!seen.vector.contains_key(&origin), last.at, || {
                 format!(
-                    "n{node} ({}) still counts {origin}, which is dead and of which there has been no row since {since} ms",
+                    "n{node} ({}) still tracks {origin}, which is dead and has had no entries since {since} ms",
                     seen.origin
                 )
             });

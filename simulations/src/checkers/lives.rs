@@ -34,7 +34,7 @@ struct Key<'a> {
 
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
-    let mut verdict = Verdict::of("lives", "of several deadlines of a key the latest holds");
+    let mut verdict = Verdict::of("lives", "of several concurrent deadlines for a key, the latest wins");
     let (clocks, ahead) = (Clocks::of(history), Ahead::of(history));
     let mut keys: BTreeMap<Bytes, Vec<(&Asked, Command)>> = BTreeMap::new();
     for asked in history.asked.iter().filter(|asked| asked.begun.is_some()) {
@@ -122,7 +122,7 @@ impl<'a> Key<'a> {
                 |word: &&Word| format!("`{}` on n{} at {} ms", word.asked.ask, word.asked.node, word.asked.done_at());
             let lines: Vec<String> = known.iter().map(of).collect();
             format!(
-                "client {} on n{} asked `{}` at {} ms and was answered {reply:?}; {:?} {what}: {}",
+                "client {} on n{} sent `{}` at {} ms and received {reply:?}; {:?} {what}: {}",
                 read.client,
                 read.node,
                 read.ask,
@@ -132,18 +132,18 @@ impl<'a> Key<'a> {
             )
         };
         if deadline.is_some_and(|deadline| now.is_from(deadline)) {
-            verdict.judge(!is_shown, read.at, || told("was to live no longer"));
+            verdict.judge(!is_shown, read.at, || told("should have expired"));
             return;
         }
         let is_alive = deadline.is_none_or(|deadline| now.is_before(deadline));
         if is_alive && !self.may_be_removed(clocks, read.done_at()) {
-            verdict.judge(is_shown, read.at, || told("was to live"));
+            verdict.judge(is_shown, read.at, || told("should still exist"));
         }
         if let (Command::Ttl { .. }, Reply::Integer(left @ -1..)) = (command, reply) {
             let expected = deadline
                 .map_or((-1, -1), |deadline| (seconds(deadline.least - now.most), seconds(deadline.most - now.least)));
             verdict.judge((expected.0..=expected.1).contains(left), read.at, || {
-                told(&format!("was to live for {expected:?} s"))
+                told(&format!("should have a TTL of {expected:?} s"))
             });
         }
     }

@@ -96,8 +96,9 @@ fn explains(losses: &mut [Loss], one: &Published) -> bool {
 
 fn words(one: &Published, subscribed: &Subscribed, (author, at): Direction) -> String {
     format!(
-        "client {} on n{} ({at}), subscribed to {:?} at {} ms, missed `{}` of {} ms by client {} on n{} ({author}), which had to come; no \
-         gap says so, and what n{} has counted as dropped for n{} at that time is something else",
+        "client {} on n{} ({at}), subscribed to {:?} at {} ms, missed `{}`, sent at {} ms by client {} on n{} \
+         ({author}), which had to be delivered; no gap was reported, and the messages that n{} counted as dropped for \
+         n{} at that time do not account for it",
         subscribed.asked.client,
         subscribed.asked.node,
         subscribed.sought,

@@ -24,7 +24,10 @@ type Write<'a> = (&'a Asked, Command);
 
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
-    let mut verdict = Verdict::of("types", "of keys of several types, what came after all the rest is what is left");
+    let mut verdict = Verdict::of(
+        "types",
+        "for a key written with several types, the write that follows all others determines the result",
+    );
     let Some(last) = history.samples.last().filter(|last| last.at >= history.calm_at && last.is_whole()) else {
         return verdict;
     };
@@ -34,7 +37,11 @@ pub(super) fn check(history: &History) -> Verdict {
         for (node, seen) in last.running() {
             let Some(shown) = seen.keys.get(&text) else { continue };
             verdict.judge(*shown == expected, last.at, || {
-                format!("at the end n{node} shows {shown:?} under {text}, and {expected:?} is left by the last who wrote: {}", told(&writes))
+                format!(
+                    "at the end n{node} shows {shown:?} under {text}, but {expected:?} is what the last writer \
+                    left: {}",
+                    told(&writes)
+                )
             });
         }
     }

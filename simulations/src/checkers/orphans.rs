@@ -24,7 +24,7 @@ const DETECTED_MS: u64 = 10_000;
 
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
-    let mut verdict = Verdict::of("G2", "no row of a Gone owner is visible anywhere");
+    let mut verdict = Verdict::of("G2", "no entry of a Gone owner is visible anywhere");
     let mut ownerless: BTreeMap<Vec<Origin>, Vec<Moment>> = BTreeMap::new();
     for owned in owned::rows(history).into_iter().filter(|owned| owned.is_alone) {
         let moments = ownerless.entry(owned.owners.clone()).or_insert_with(|| without_owner(history, &owned));
@@ -71,7 +71,7 @@ fn held_for_up(stability: &Stability, awake_since: &[Vec<usize>], process: &Proc
             let is_late = is_up && stability.is_undisturbed(sample.at - DETECTED_MS, sample.at);
             verdict.judge(!is_late, sample.at, || {
                 format!(
-                    "n{node} ({}) holds {} of n{} for Up, which ended at {until} ms",
+                    "n{node} ({}) considers {} of n{} Up, although it ended at {until} ms",
                     seen.origin, process.origin, process.node
                 )
             });
@@ -127,7 +127,8 @@ fn while_it_ran(owned: &Owned, moments: &[Moment], verdict: &mut Verdict) {
 
 fn orphan(owned: &Owned, node: usize, seen: &Seen, from: u64) -> String {
     format!(
-        "n{node} ({}) shows {:?}, which client {} wrote on n{} at {} ms, though since {from} ms it holds none of its owners {:?} for Up",
+        "n{node} ({}) shows {:?}, which client {} wrote on n{} at {} ms, although since {from} ms it has considered \
+         none of its owners {:?} Up",
         seen.origin, owned.row, owned.by.client, owned.by.node, owned.by.at, owned.owners
     )
 }

@@ -22,7 +22,8 @@ const ALONE_MS: u64 = 5_000;
 
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
-    let mut verdict = Verdict::of("leaves", "who leaves is gone at once, and what it had answered is not");
+    let mut verdict =
+        Verdict::of("leaves", "a node that leaves gracefully is Gone at once, and its acknowledged writes survive");
     let stability = Stability::of(history);
     for process in &history.processes {
         judge(&stability, history, process, &mut verdict);
@@ -52,7 +53,7 @@ fn judge(stability: &Stability, history: &History, leaver: &Process, verdict: &m
     for (node, seen) in after.running().filter(|(node, seen)| is_same(before, *node, seen)) {
         verdict.judge(!seen.members.contains_key(&leaver.origin), after.at, || {
             format!(
-                "n{node} ({}) still has {} of n{} for a member ({:?}) at {} ms, which left at {left_at} ms",
+                "n{node} ({}) still lists {} of n{} as a member ({:?}) at {} ms, although it left at {left_at} ms",
                 seen.origin,
                 leaver.origin,
                 leaver.node,
@@ -63,7 +64,8 @@ fn judge(stability: &Stability, history: &History, leaver: &Process, verdict: &m
         let known = seen.knows(leaver.origin).unwrap_or_default();
         verdict.judge(known >= written, after.at, || {
             format!(
-                "n{node} ({}) knows {known} operations of {} of n{}, which left in order at {left_at} ms and had answered for {written}",
+                "n{node} ({}) has {known} operations from {} of n{}, which left gracefully at {left_at} ms and had \
+                 acknowledged {written}",
                 seen.origin, leaver.origin, leaver.node
             )
         });

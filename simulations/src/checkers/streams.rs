@@ -32,13 +32,19 @@ pub(super) fn check(history: &History) -> Verdict {
                 let now = if may_be_forgotten { seen.knows(*author) } else { seen.vector.get(author).copied() };
                 let is_kept = now.map_or(remembers_too_many, |now| now >= *former);
                 verdict.judge(is_kept, sample.at, || {
-                    format!("n{node} ({}) knew {author} up to {former}, and now knows it up to {now:?}", seen.origin)
+                    format!(
+                        "n{node} ({}) had applied {author} up to {former}, and now has it up to {now:?}",
+                        seen.origin
+                    )
                 });
             }
             for (author, seq) in seen.vector.iter().chain(&seen.forgotten) {
                 if let Some(limit) = most_written(&ends, *author, &written) {
                     verdict.judge(*seq <= limit, sample.at, || {
-                        format!("n{node} ({}) knows {author} up to {seq}, which has written {limit}", seen.origin)
+                        format!(
+                            "n{node} ({}) has applied {author} up to {seq}, but that origin wrote only {limit}",
+                            seen.origin
+                        )
                     });
                 }
                 let most = before.entry(*author).or_default();

@@ -125,16 +125,16 @@ fn judge_heard(published: &[Published], events: &[&Heard], verdict: &mut Verdict
             .collect();
         let who = || {
             format!(
-                "client {} on n{} hears {payload:?} on {:?} (its {}th subscription)",
+                "client {} on n{} received {payload:?} on {:?} (its subscription number {})",
                 heard.client, heard.node, heard.topic, heard.subscription
             )
         };
         let count = times.entry(payload).or_default();
         *count += 1;
-        verdict.judge(sought.names(pattern.as_ref()), heard.at, || format!("{}, as one of {pattern:?}", who()));
-        verdict.judge(!same.is_empty(), heard.at, || format!("{}, which nobody has published there", who()));
+        verdict.judge(sought.names(pattern.as_ref()), heard.at, || format!("{}, as a match for {pattern:?}", who()));
+        verdict.judge(!same.is_empty(), heard.at, || format!("{}, which was never published there", who()));
         verdict.judge(same.is_empty() || *count <= same.len(), heard.at, || {
-            format!("{} {count} times, and it was published {} times", who(), same.len())
+            format!("{} {count} times, but it was published {} times", who(), same.len())
         });
         let [index] = same[..] else { continue };
         let Some(author) = published[index].asked.process else { continue };

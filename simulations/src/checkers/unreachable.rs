@@ -21,7 +21,7 @@ const ANSWERED_MS: u64 = 3_000;
 
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
-    let mut verdict = Verdict::of("reach", "a node that nobody can talk to costs the others nothing");
+    let mut verdict = Verdict::of("reach", "an unreachable node does not delay the others");
     let stability = Stability::of(history);
     for asked in history.asked.iter().filter(|asked| is_judged(history, asked)) {
         let Some(begun) = asked.begun else { continue };
@@ -34,8 +34,8 @@ pub(super) fn check(history: &History) -> Verdict {
         if let Some(lost) = others.find(|lost| is_the_one_lost(&stability, *lost, from, by)) {
             verdict.judge(asked.answer.as_ref().is_some_and(|(at, _)| *at < by), by, || {
                 format!(
-                    "client {} asked n{} at {begun} ms for `{}`, which was to be done within {ANSWERED_MS} ms, since nobody could talk to n{lost} for long, \
-                     and was answered {:?}",
+                    "client {} sent n{} at {begun} ms `{}`, which had to complete within {ANSWERED_MS} ms because \
+                     n{lost} had long been unreachable; the reply was {:?}",
                     asked.client, asked.node, asked.ask, asked.answer
                 )
             });

@@ -17,12 +17,12 @@ const REFERENCE_DIGITS: usize = 32;
 
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
-    let mut verdict = Verdict::of("watch", "who is told of changes knows what is there, and who is tracked is present");
+    let mut verdict = Verdict::of("watch", "a watcher's copy matches the data, and every tracked session is present");
     for copied in &history.copied {
         verdict.judge(copied.misfit.is_none(), copied.misfit.as_ref().map_or(0, |(at, _)| *at), || {
             let words = copied.misfit.as_ref().map(|(_, words)| words.as_str()).unwrap_or_default();
             format!(
-                "client {} on n{} follows {}, and was told what does not fit: {words}",
+                "client {} on n{} watches {}, and received an inconsistent change: {words}",
                 copied.client, copied.node, copied.key
             )
         });
@@ -44,7 +44,8 @@ fn copies(history: &History, last: &Sample, verdict: &mut Verdict) {
         let shown = in_order(shown);
         verdict.judge(shown == copied.known, last.at, || {
             format!(
-                "client {} on n{} follows {}, has {:?} by what it was told, and {shown:?} is there",
+                "client {} on n{} watches {}, and has {:?} according to its notifications, but the node shows \
+                 {shown:?}",
                 copied.client, copied.node, copied.key, copied.known
             )
         });
@@ -82,7 +83,7 @@ fn topics(history: &History, last: &Sample, verdict: &mut Verdict) {
                 _ => BTreeSet::new(),
             };
             verdict.judge(present == expected, last.at, || {
-                format!("n{node} has {present:?} present under {topic}, and tracked are {expected:?}")
+                format!("n{node} lists {present:?} as present under {topic}, but the tracked sessions are {expected:?}")
             });
         }
     }

@@ -154,7 +154,11 @@ fn judge_permutations(
         let explains = |value: &Value| of_row(&value.clone().into(), &name, key.kind) == wanted;
         verdict.judge(is_explained(&row, &mut vec![false; row.len()], &Value::Missing, &explains), at, || {
             let story: Vec<String> = row.iter().map(|(by, part)| format!("{part:?} by {}", by.author)).collect();
-            format!("no order on one Redis explains {}, which is {wanted:?}: {}", place(&name), story.join("; "))
+            format!(
+                "no serial order on a single Redis explains {}, which is {wanted:?}: {}",
+                place(&name),
+                story.join("; ")
+            )
         });
     }
 }
@@ -232,7 +236,7 @@ fn judge_answer(keys: &BTreeMap<&Bytes, Key>, name: &Bytes, asked: &Asked, comma
     };
     verdict.judge(fault.is_none(), *at, || {
         format!(
-            "client {} on n{} asked `{}` at {} ms and was answered {reply:?}; {} ({name:?})",
+            "client {} on n{} sent `{}` at {} ms and received {reply:?}; {} ({name:?})",
             asked.client,
             asked.node,
             asked.ask,
@@ -271,7 +275,7 @@ fn answer_fault(key: &Key, known: &[Known], asked: &Asked, command: &Command, re
 
 /// Checks the reply to `SINTER`.
 fn intersection_fault(keys: &[&Key], asked: &Asked, reply: &Reply) -> Option<String> {
-    let Reply::Array(members) = reply else { return Some("that is no set".to_owned()) };
+    let Reply::Array(members) = reply else { return Some("the reply is not a set".to_owned()) };
     let of_keys: Vec<BTreeMap<Bytes, Count>> = keys.iter().map(|key| key.names(&known_to(key, asked))).collect();
     let is_wrong = |name: &&Bytes| {
         let is_said = members.contains(*name);
@@ -280,7 +284,7 @@ fn intersection_fault(keys: &[&Key], asked: &Asked, reply: &Reply) -> Option<Str
         (is_said && !may_be) || (!is_said && must_be)
     };
     let wrong = of_keys.iter().flat_map(BTreeMap::keys).chain(members.iter()).find(is_wrong)?;
-    Some(format!("by what its node had seen {wrong:?} is wrong"))
+    Some(format!("given what its node had seen, {wrong:?} is wrong"))
 }
 
 fn field_fault(key: &Key, known: &[Known], field: &Bytes, reply: &Reply) -> Option<String> {
@@ -302,7 +306,7 @@ fn sum_fault(key: &Key, known: &[Known], asked: &Asked, command: &Command, sum: 
     after[index] = Known::Yes;
     let fields = key.fields(&after);
     let is_right = fields.get(&name).is_some_and(|candidates| candidates.allows(sum.to_string().as_bytes()));
-    (!is_right).then(|| format!("by what its node had seen it may be {:?}", fields.get(&name)))
+    (!is_right).then(|| format!("given what its node had seen, it may only be {:?}", fields.get(&name)))
 }
 
 /// Checks a reply that counts added, removed or existing entries.
@@ -338,5 +342,5 @@ fn count_fault(key: &Key, known: &[Known], command: &Command, count: i64) -> Opt
         _ => return None,
     };
     let is_right = usize::try_from(count).is_ok_and(|count| expected.least <= count && count <= expected.most);
-    (!is_right).then(|| format!("by what its node had seen it is {expected:?}"))
+    (!is_right).then(|| format!("given what its node had seen, it must be {expected:?}"))
 }

@@ -60,7 +60,7 @@ impl ArcWake for Wake {
 impl Jobs {
     pub(crate) fn new() -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-        let runtime = runtime.expect("a runtime without IO takes nothing from the system");
+        let runtime = runtime.expect("a runtime without IO needs no system resources");
         let began = runtime.block_on(async { Instant::now() });
         Self { runtime, began, running: BTreeMap::new(), started: 0, woken: Arc::default() }
     }

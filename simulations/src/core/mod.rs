@@ -313,7 +313,7 @@ fn config_of(node: u32, nodes: usize, mut config: Config) -> ClusterConfig {
     config.name = Some(format!("n{node}"));
     config.listen = addr_of(node).to_string();
     config.seeds = (0..nodes.min(SEED_NODES) as u32).map(|seed| addr_of(seed).to_string()).collect();
-    config.cluster_config().unwrap_or_else(|error| panic!("a plan's settings must work: {error}"))
+    config.cluster_config().unwrap_or_else(|error| panic!("a plan's settings must be valid: {error}"))
 }
 
 impl fmt::Debug for CoreWorld {
@@ -321,7 +321,7 @@ impl fmt::Debug for CoreWorld {
         write!(f, "seed {} at {:.3} s", self.seed, self.net.now as f64 / 1e6)?;
         for (node, machine) in self.machines.iter().enumerate() {
             let Some(process) = &machine.process else {
-                write!(f, "\n  n{node}: does not run")?;
+                write!(f, "\n  n{node}: not running")?;
                 continue;
             };
             let members = process.members().map(|(member, state)| format!("{}={state:?}", member.node));

@@ -76,7 +76,7 @@ impl Net {
     }
 
     pub(crate) fn set_now(&mut self, now: u64) {
-        debug_assert!(now >= self.now, "time does not go back");
+        debug_assert!(now >= self.now, "time must not go backwards");
         self.now = now;
         self.shown.store(now, Ordering::Relaxed);
     }
@@ -302,7 +302,7 @@ impl Net {
     pub(crate) fn answer_with_reset(&mut self, end: End) {
         let Some(half) = self.connections.half_mut(end) else { return };
         half.is_open = true;
-        self.close(end, "the connection is not known there");
+        self.close(end, "the peer does not know the connection");
     }
 
     /// The open ends of a process.

@@ -236,7 +236,7 @@ impl Process {
 
     fn carry_out(&mut self, net: &mut Net, output: Output) {
         match output {
-            Output::Resolve { name, .. } => unreachable!("{name} is no address"),
+            Output::Resolve { name, .. } => unreachable!("{name} is not an address"),
             Output::Call { number, to, hello } => {
                 let end = net.dial(self.node, self.life, node_at(to), Piece::Hello(hello));
                 self.calls.insert(end, number);
@@ -366,7 +366,7 @@ impl Process {
                 self.links.insert(end, link);
                 self.write(net, end);
             }
-            None => net.close(end, "the call is over"),
+            None => net.close(end, "the handshake is finished"),
         }
     }
 
@@ -388,7 +388,7 @@ impl Process {
                 if shell.take_frame(link.peer().origin(), payload) {
                     self.work(net, Shell::start_work);
                 } else {
-                    self.core.handle_lost(now, &link, "a frame could not be understood");
+                    self.core.handle_lost(now, &link, "a frame could not be decoded");
                 }
             }
             Class::Control => match ControlFrame::parse(payload) {
@@ -400,7 +400,7 @@ impl Process {
                 }
                 Ok(ControlFrame::Goodbye) => self.core.handle_goodbye(now, &link),
                 Ok(ControlFrame::GoodbyeConfirmed) => link.confirm_goodbye(),
-                Err(_) => self.core.handle_lost(now, &link, "a control frame could not be understood"),
+                Err(_) => self.core.handle_lost(now, &link, "a control frame could not be decoded"),
             },
         }
     }
@@ -458,7 +458,7 @@ impl Process {
             }
         }
         for link in pumped.overwhelmed {
-            self.core.handle_lost(time(net.now), &link, "the peer does not read");
+            self.core.handle_lost(time(net.now), &link, "the peer is not reading");
         }
         if pumped.assumes_clock {
             self.core.assume_clock();
@@ -512,7 +512,7 @@ fn micros(span: Duration) -> u64 {
 fn node_at(addr: SocketAddr) -> u32 {
     match addr {
         SocketAddr::V4(addr) => u32::from(*addr.ip()) - u32::from(FIRST_IP),
-        SocketAddr::V6(_) => unreachable!("a core world's machines have addresses of the fourth version"),
+        SocketAddr::V6(_) => unreachable!("machines in the core world have IPv4 addresses"),
     }
 }
 

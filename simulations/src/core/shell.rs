@@ -165,7 +165,7 @@ fn fill(link: &Link, class: Class, mut next: impl FnMut() -> Option<Bytes>) {
     while link.has_room(class) {
         let Some(frame) = next() else { return };
         if let Err(refused) = link.try_send(class, frame) {
-            unreachable!("room was asked for, and every cap of a command is below the frame's: {refused}");
+            unreachable!("capacity was checked, and every command limit is below the frame limit: {refused}");
         }
     }
 }

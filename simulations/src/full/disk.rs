@@ -102,7 +102,7 @@ impl Files {
             Step::Append(which, length, bytes) => {
                 let room = self.free_bytes();
                 let file = self.file(which);
-                assert_eq!(file.bytes.len() as u64, length, "a node knows how long its file is");
+                assert_eq!(file.bytes.len() as u64, length, "a node knows the length of its file");
                 file.bytes.extend(bytes.iter().take(room));
                 if bytes.len() > room {
                     return Err(io::ErrorKind::StorageFull.into());

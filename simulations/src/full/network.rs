@@ -85,7 +85,7 @@ impl Network for SimulatedNetwork {
 
     fn resolve<'a>(&'a self, host_port: &'a str) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
         let no_name =
-            |_| io::Error::new(io::ErrorKind::NotFound, "the simulated network resolves no names; give ip:port");
+            |_| io::Error::new(io::ErrorKind::NotFound, "the simulated network does not resolve names; use ip:port");
         async move { host_port.parse().map(|addr| vec![addr]).map_err(no_name) }.boxed()
     }
 }

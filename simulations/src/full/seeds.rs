@@ -33,13 +33,13 @@ pub fn asked_for() -> Option<Range<u64>> {
 
 /// Parses a seed or a range of seeds.
 fn parse(asked: &str) -> Result<Range<u64>, &'static str> {
-    const WANTED: &str = "it must be like 7, or like 1..1000";
+    const WANTED: &str = "expected a seed such as 7, or a range such as 1..1000";
     let number = |text: &str| text.trim().parse::<u64>().map_err(|_| WANTED);
     let range = match asked.split_once("..") {
         Some((first, end)) => number(first)?..number(end)?,
         None => number(asked)?..number(asked)?.checked_add(1).ok_or(WANTED)?,
     };
-    if range.is_empty() { Err("there is no seed in it: the end of a range is not part of it") } else { Ok(range) }
+    if range.is_empty() { Err("the range is empty: its end is exclusive") } else { Ok(range) }
 }
 
 #[cfg(test)]
@@ -55,10 +55,10 @@ mod tests {
     #[test]
     fn what_is_no_range_or_has_no_seed_is_an_error_and_not_a_pass() {
         for asked in ["", "some", "1..", "..5", "1..=5", "-3", "18446744073709551615"] {
-            assert_eq!(parse(asked), Err("it must be like 7, or like 1..1000"), "{asked}");
+            assert_eq!(parse(asked), Err("expected a seed such as 7, or a range such as 1..1000"), "{asked}");
         }
         for asked in ["5..5", "9..3"] {
-            assert!(parse(asked).unwrap_err().starts_with("there is no seed in it"), "{asked}");
+            assert!(parse(asked).unwrap_err().starts_with("the range is empty"), "{asked}");
         }
     }
 }

@@ -41,7 +41,7 @@ impl Program {
             Err(panic) => {
                 let words = panic.downcast_ref::<&str>().map(|words| (*words).to_owned());
                 let words = words.or_else(|| panic.downcast_ref::<String>().cloned());
-                Some(format!("it panicked: {}", words.as_deref().unwrap_or("without words")))
+                Some(format!("it panicked: {}", words.as_deref().unwrap_or("(no message)")))
             }
         }
     }

@@ -27,11 +27,13 @@ const SEED_NODES: usize = 3;
 const CONTEXT: usize = 5;
 
 /// The usual causes of nondeterminism.
-const SUSPECTS: &str = "the sender of the first difference has done something that does not follow from the seed. Look there for:\n  \
+const SUSPECTS: &str = "the sender of the first difference did something that is not determined by the seed. \
+    Check it for:\n  \
     std::time::Instant or SystemTime (use tokio::time, Server::now, Server::wall_time)\n  \
-    threads, spawn_blocking, actix Arbiters, rayon: their order is the machine's\n  \
+    threads, spawn_blocking, actix Arbiters, rayon: the operating system schedules them\n  \
     sockets, files and processes of the real machine, environment variables that change\n  \
-    random numbers from elsewhere than getrandom (rdrand, a generator in a static, getrandom 0.2 with a custom backend)\n  \
+    random numbers from a source other than getrandom (rdrand, a generator in a static, getrandom 0.2 with a custom \
+    backend)\n  \
     maps or sorting by address, by pointer or by actor address\n  \
     statics and thread-locals that the first run has changed";
 
@@ -113,10 +115,10 @@ impl Simulation {
     #[track_caller]
     fn named(mut self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.names = names.into_iter().map(Into::into).collect();
-        assert!(!self.names.is_empty(), "a world has one machine or more");
+        assert!(!self.names.is_empty(), "a world needs at least one machine");
         let twice = (1..self.names.len()).find(|index| self.names[..*index].contains(&self.names[*index]));
         if let Some(index) = twice {
-            panic!("there are two machines {:?}", self.names[index]);
+            panic!("duplicate machine name {:?}", self.names[index]);
         }
         let seed_node = |index| format!("{}:{}", super::machine::ip(index), super::machine::PORT);
         self.config.seeds = (0..self.names.len().min(SEED_NODES)).map(seed_node).collect();
@@ -137,7 +139,7 @@ impl Simulation {
     /// When `tick` is less than 1 ms.
     #[track_caller]
     pub fn tick(mut self, tick: Duration) -> Self {
-        assert!(tick >= Duration::from_millis(1), "a step takes 1 ms or more, not {tick:?}");
+        assert!(tick >= Duration::from_millis(1), "a tick must be at least 1 ms, not {tick:?}");
         self.tick = tick;
         self
     }
@@ -181,12 +183,13 @@ impl Simulation {
                 }
                 story(&mut world)
             });
-            history.expect("the system gives a test one more thread").join()
+            history.expect("failed to spawn the simulation thread").join()
         });
         told.unwrap_or_else(|panic| {
             eprintln!(
-                "\nthe world of seed {seed} failed at {:.3} s of virtual time. The same seed fails in the same way each time: run it with \
-                 Simulation::new({seed}), or with {SEEDS_VARIABLE}={seed} when the test takes its seeds from `seeds`",
+                "\nthe simulation with seed {seed} failed at {:.3} s of virtual time. The same seed always fails in \
+                 the same way: reproduce it with Simulation::new({seed}), or with {SEEDS_VARIABLE}={seed} if the test \
+                 takes its seeds from `seeds`",
                 time.now().as_secs_f64()
             );
             resume_unwind(panic)
@@ -222,7 +225,7 @@ impl Simulation {
 #[track_caller]
 pub(super) fn in_order(bounds: &Range<Duration>) -> (Duration, Duration) {
     let (least, most) = (bounds.start, bounds.end);
-    assert!(least <= most, "a message cannot take {least:?} at least and {most:?} at most");
+    assert!(least <= most, "the minimum latency {least:?} exceeds the maximum {most:?}");
     (least, most)
 }
 
@@ -235,12 +238,12 @@ fn demand_tokio_unstable() {
 /// Describes the first difference between two traces.
 fn difference(first: &Trace, second: &Trace) -> Option<String> {
     let (place, mine, theirs) = first.first_difference(second)?;
-    let mut words = format!("After {place} equal events, the last of them");
+    let mut words = format!("After {place} identical events, ending with");
     for event in &first.events()[place.saturating_sub(CONTEXT)..place] {
         let _ = write!(words, "\n    {event}");
     }
     for (run, event) in [("first", mine), ("second", theirs)] {
-        let event = event.map_or_else(|| "nothing more".to_owned(), |event| event.to_string());
+        let event = event.map_or_else(|| "no further event".to_owned(), |event| event.to_string());
         let _ = write!(words, "\n  the {run} run has\n    {event}");
     }
     Some(words)

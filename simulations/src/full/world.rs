@@ -113,7 +113,7 @@ impl World {
         let begin = self.now();
         while !condition(self) {
             let waited = self.since(begin);
-            assert!(waited < deadline, "not within {deadline:?}: {what}\n{self:?}");
+            assert!(waited < deadline, "timed out after {deadline:?} waiting for the condition: {what}\n{self:?}");
             self.step();
         }
         self.since(begin)
@@ -148,7 +148,7 @@ impl World {
     #[track_caller]
     pub fn boot(&mut self, name: &str) {
         let index = self.index(name);
-        assert!(self.boot_machine(index), "{name} runs already");
+        assert!(self.boot_machine(index), "{name} is already running");
     }
 
     /// Kills a node's process without a graceful leave. Its machine closes the process's connections and refuses new
@@ -159,7 +159,7 @@ impl World {
     #[track_caller]
     pub fn crash(&mut self, name: &str) {
         let index = self.index(name);
-        assert!(self.crash_machine(index), "{name} does not run");
+        assert!(self.crash_machine(index), "{name} is not running");
     }
 
     /// Kills a node's process, restarts it immediately, and waits until it is ready.
@@ -176,7 +176,7 @@ impl World {
     #[track_caller]
     pub fn power_off(&mut self, name: &str) {
         let index = self.index(name);
-        assert!(self.power_off_machine(index), "{name} does not run");
+        assert!(self.power_off_machine(index), "{name} is not running");
     }
 
     /// Pauses a node's process, like SIGSTOP, until [`resume`](Self::resume). Its connections stay open, but the
@@ -188,7 +188,7 @@ impl World {
     #[track_caller]
     pub fn pause(&mut self, name: &str) {
         let index = self.index(name);
-        assert!(self.machines[index].is_started(), "{name} does not run");
+        assert!(self.machines[index].is_started(), "{name} is not running");
         self.set_paused(index, true);
     }
 
@@ -225,7 +225,7 @@ impl World {
     /// the partition heals or they time out. Datagrams are lost.
     #[track_caller]
     pub fn partition(&mut self, one: &[&str], other: &[&str]) {
-        self.note(format!("{} | {} are cut off from each other", one.join(" "), other.join(" ")));
+        self.note(format!("{} | {} are partitioned from each other", one.join(" "), other.join(" ")));
         for (from, to) in one.iter().flat_map(|a| other.iter().flat_map(move |b| [(a, b), (b, a)])) {
             let (from, to) = self.direction(from, to);
             self.fabric.set_cut(from, to, true);
@@ -236,7 +236,7 @@ impl World {
     /// sends.
     #[track_caller]
     pub fn partition_one_way(&mut self, from: &[&str], to: &[&str]) {
-        self.note(format!("{} do not hear {} any more", to.join(" "), from.join(" ")));
+        self.note(format!("{} no longer receive from {}", to.join(" "), from.join(" ")));
         for (from, to) in from.iter().flat_map(|from| to.iter().map(move |to| (from, to))) {
             let (from, to) = self.direction(from, to);
             self.fabric.set_cut(from, to, true);
@@ -246,7 +246,7 @@ impl World {
     /// Cuts one direction: nothing from `from` reaches `to`, and `from` still receives what `to` sends.
     #[track_caller]
     pub fn cut(&mut self, from: &str, to: &str) {
-        self.note(format!("{to} does not hear {from} any more"));
+        self.note(format!("{to} no longer receives from {from}"));
         let (from, to) = self.direction(from, to);
         self.fabric.set_cut(from, to, true);
     }
@@ -255,7 +255,7 @@ impl World {
     /// closed its connection.
     #[track_caller]
     pub fn mend(&mut self, from: &str, to: &str) {
-        self.note(format!("{to} hears {from} again"));
+        self.note(format!("{to} receives from {from} again"));
         let (from, to) = self.direction(from, to);
         self.fabric.set_cut(from, to, false);
     }
@@ -266,7 +266,7 @@ impl World {
     /// If the minimum exceeds the maximum.
     #[track_caller]
     pub fn slow_link(&mut self, from: &str, to: &str, bounds: Range<Duration>) {
-        self.note(format!("{from} to {to} takes {bounds:?}"));
+        self.note(format!("the latency from {from} to {to} is {bounds:?}"));
         let (from, to) = self.direction(from, to);
         let bounds = in_order(&bounds);
         self.fabric.change(from, to, |route| route.slow_down(Some(bounds)));
@@ -279,8 +279,8 @@ impl World {
     /// When `percent` is more than 100.
     #[track_caller]
     pub fn lose(&mut self, from: &str, to: &str, percent: u8) {
-        assert!(percent <= 100, "{percent} of a hundred are too many");
-        self.note(format!("{percent} % of what {from} sends {to} is lost"));
+        assert!(percent <= 100, "a percentage must be at most 100, not {percent}");
+        self.note(format!("{percent} % of the traffic from {from} to {to} is lost"));
         let (from, to) = self.direction(from, to);
         self.fabric.change(from, to, |route| route.lose(percent));
     }
@@ -291,8 +291,8 @@ impl World {
     /// When `percent` is more than 100.
     #[track_caller]
     pub fn repeat(&mut self, from: &str, to: &str, percent: u8) {
-        assert!(percent <= 100, "{percent} of a hundred are too many");
-        self.note(format!("{percent} % of what {from} sends {to} comes twice"));
+        assert!(percent <= 100, "a percentage must be at most 100, not {percent}");
+        self.note(format!("{percent} % of the traffic from {from} to {to} is duplicated"));
         let (from, to) = self.direction(from, to);
         self.fabric.change(from, to, |route| route.repeat(percent));
     }
@@ -307,7 +307,7 @@ impl World {
     /// call makes the clock jump.
     #[track_caller]
     pub fn set_clock(&mut self, name: &str, ahead_ms: i64) {
-        self.note(format!("{name}'s clock is set {ahead_ms:+} ms"));
+        self.note(format!("{name}'s clock is offset by {ahead_ms:+} ms"));
         self.machine(name).set_clock(ahead_ms);
     }
 
@@ -327,7 +327,7 @@ impl World {
     pub fn on<T: 'static>(&mut self, name: &str, commands: impl AsyncFnOnce(ClusterPresence) -> T + 'static) -> T {
         let machine = self.machine(name).clone();
         let presence = self.presence(name);
-        self.run_on(&machine, "its commands are answered", async move { commands(presence).await })
+        self.run_on(&machine, "its commands complete", async move { commands(presence).await })
     }
 
     /// Reads from a node without advancing time.
@@ -337,7 +337,7 @@ impl World {
     #[track_caller]
     pub fn read<T>(&self, name: &str, commands: impl AsyncFnOnce(ClusterPresence) -> T) -> T {
         let Some(answer) = commands(self.presence(name)).now_or_never() else {
-            panic!("what was asked of {name} takes time: it is no read");
+            panic!("the commands passed to `read` on {name} did not complete immediately; use `on` to wait for them");
         };
         answer
     }
@@ -348,7 +348,7 @@ impl World {
     /// If the node is not running.
     #[track_caller]
     pub fn node(&self, name: &str) -> Node {
-        let Some(node) = self.machine(name).node() else { panic!("{name} does not run") };
+        let Some(node) = self.machine(name).node() else { panic!("{name} is not running") };
         node
     }
 
@@ -359,7 +359,7 @@ impl World {
     /// If the node is not running.
     #[track_caller]
     pub fn presence(&self, name: &str) -> ClusterPresence {
-        let Some(presence) = self.machine(name).presence() else { panic!("{name} does not run") };
+        let Some(presence) = self.machine(name).presence() else { panic!("{name} is not running") };
         presence
     }
 
@@ -407,7 +407,7 @@ impl World {
     /// Waits until [`is_settled`](Self::is_settled), and returns how long that took.
     #[track_caller]
     pub fn settle(&mut self) -> Duration {
-        self.until("the nodes hold each other for Up and the same rows", PATIENCE, Self::is_settled)
+        self.until("all nodes consider each other Up and have the same entries", PATIENCE, Self::is_settled)
     }
 
     /// Everything that was delivered so far.
@@ -423,14 +423,14 @@ impl World {
             let result = job.await;
             *place.borrow_mut() = Some(result);
         });
-        assert!(taken, "{} does not run", machine.name());
+        assert!(taken, "{} is not running", machine.name());
         let what = format!("{}: {what}", machine.name());
         let taken = RefCell::new(None);
         self.until(&what, PATIENCE, |_| {
             *taken.borrow_mut() = answer.take();
             taken.borrow().is_some()
         });
-        taken.into_inner().expect("the wait ends when there is an answer")
+        taken.into_inner().expect("the wait ends only when there is a result")
     }
 
     /// Whether a member is Up and is the incarnation that is currently running.
@@ -466,7 +466,7 @@ impl World {
     /// The indexes of two machines.
     #[track_caller]
     fn direction(&self, from: &str, to: &str) -> (usize, usize) {
-        assert_ne!(from, to, "a machine cannot be cut from itself");
+        assert_ne!(from, to, "a machine cannot be cut off from itself");
         (self.index(from), self.index(to))
     }
 
@@ -511,14 +511,14 @@ impl World {
         if !self.machines[index].is_started() {
             return false;
         }
-        self.note(format!("{} loses its power", self.machines[index].name()));
+        self.note(format!("{} loses power", self.machines[index].name()));
         self.fabric.set_dark(index, true);
         self.crash_machine(index)
     }
 
     /// Pauses or resumes a process. Returns whether its state changed.
     pub(super) fn set_paused(&mut self, index: usize, paused: bool) -> bool {
-        self.note(format!("{} {}", self.machines[index].name(), if paused { "stands still" } else { "goes on" }));
+        self.note(format!("{} {}", self.machines[index].name(), if paused { "is paused" } else { "resumes" }));
         self.fabric.set_paused(index, paused)
     }
 
@@ -535,22 +535,23 @@ impl World {
         let machine = &self.machines[index];
         write!(f, "\n  {}: ", machine.name())?;
         let Some(node) = machine.node() else {
-            return f.write_str(if machine.is_started() { "starts" } else { "does not run" });
+            return f.write_str(if machine.is_started() { "starting" } else { "not running" });
         };
         if self.fabric.is_paused(index) {
-            f.write_str("stands still, ")?;
+            f.write_str("paused, ")?;
         }
         f.write_str(if self.is_ready(machine.name()) { "ready" } else { "not ready" })?;
         for (member, state) in node.members().current().iter().skip(1) {
             write!(f, ", {} {state:?}", member.node)?;
             if !self.runs(member) {
-                f.write_str(" (a process that is no more)")?;
+                f.write_str(" (a process that has ended)")?;
             }
         }
         let stats = node.stats();
         write!(
             f,
-            "; {} links, {} keys, {} rows, digest {:016x}, {} unconfirmed operations, {} open calls, {} messages dropped",
+            "; {} links, {} keys, {} entries, digest {:016x}, {} unconfirmed operations, {} open calls, {} messages \
+             dropped",
             node.linked().len(),
             stats.presence.keys,
             stats.presence.rows,
@@ -569,7 +570,7 @@ impl fmt::Debug for World {
         for index in 0..self.machines.len() {
             self.describe(f, index)?;
         }
-        f.write_str("\nwhat was done last:")?;
+        f.write_str("\nlast actions:")?;
         for (at, what) in &self.done {
             write!(f, "\n  {:>9.3} s  {what}", at.as_secs_f64())?;
         }
@@ -589,7 +590,7 @@ mod tests {
             world.start_all();
             world.settle();
             assert_eq!(world.state_of(names[1], names[0]), Some(MemberState::Up));
-            assert!(!format!("{world:?}").contains("a process that is no more"), "{world:?}");
+            assert!(!format!("{world:?}").contains("a process that has ended"), "{world:?}");
         });
     }
 }

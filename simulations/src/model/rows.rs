@@ -297,7 +297,7 @@ impl Key {
             }
             (Kind::String, Shown::Value(value)) => self.fields_fault(known, &[(Bytes::new(), value.clone())]),
             (Kind::Hash, Shown::Hash(fields)) => self.fields_fault(known, fields),
-            (kind, shown) => Some(format!("it is used as a {kind:?} only, and shows {shown:?}")),
+            (kind, shown) => Some(format!("it is only used as a {kind:?}, but shows {shown:?}")),
         }
     }
 
@@ -309,15 +309,12 @@ impl Key {
         }
         let lost = expected.iter().find(|(name, count)| *seen.get(*name).unwrap_or(&0) < count.least);
         if let Some((name, _)) = lost {
-            return Some(format!(
-                "{name:?} is missing, which nothing took away that had seen it: {}",
-                self.story(name, known)
-            ));
+            return Some(format!("{name:?} is missing, but no removal had seen it: {}", self.story(name, known)));
         }
         let extra =
             seen.iter().find(|(name, count)| expected.get(*name).map_or(0, |expected| expected.most) < **count)?;
         Some(format!(
-            "{:?} is there, which nobody wrote, or what had seen it took away: {}",
+            "{:?} is present, but was never written, or was deleted by a removal that had seen it: {}",
             extra.0,
             self.story(extra.0, known)
         ))
@@ -332,20 +329,20 @@ impl Key {
                 None if candidates.may_be_missing => {}
                 Some(value) => {
                     return Some(format!(
-                        "{name:?} is {value:?}, and may be {candidates:?}: {}",
+                        "{name:?} is {value:?}, but may only be {candidates:?}: {}",
                         self.story(name, known)
                     ));
                 }
                 None => {
                     return Some(format!(
-                        "{name:?} is missing, and may be {candidates:?}: {}",
+                        "{name:?} is missing, but may only be {candidates:?}: {}",
                         self.story(name, known)
                     ));
                 }
             }
         }
         let (name, value) = shown.into_iter().find(|(name, _)| !expected.contains_key(*name))?;
-        Some(format!("{name:?} is {value:?}, and nothing is to be there: {}", self.story(name, known)))
+        Some(format!("{name:?} is {value:?}, but should not exist: {}", self.story(name, known)))
     }
 
     /// What was pushed at the right of what its author saw stays there, and the elements of a push stay together. Says
@@ -359,7 +356,7 @@ impl Key {
         for Placed { push, at_right, places, .. } in &pushes {
             if let Some(pair) = places.windows(2).find(|pair| pair[1] != pair[0] + 1) {
                 return Some(format!(
-                    "what {push:?} pushed stands at {pair:?}, not together and in order, in {elements:?}"
+                    "the elements pushed by {push:?} are at {pair:?}, not adjacent and in order, in {elements:?}"
                 ));
             }
             for former in pushes.iter().filter(|former| former.push.is_in(&push.saw)) {
@@ -367,7 +364,7 @@ impl Key {
                 // What it had seen taken away it did not stand beside.
                 if is_wrong && seen_taken(&self.operations, former.write, push) == Known::No {
                     return Some(format!(
-                        "{push:?} had seen {:?}, and is at the wrong side of it in {elements:?}",
+                        "{push:?} had seen {:?}, but is on the wrong side of it in {elements:?}",
                         former.push
                     ));
                 }

@@ -103,22 +103,22 @@ impl fmt::Display for Ask {
             Self::Command { via, words } => write!(f, "{words} ({via:?})"),
             Self::CompareAndSet { key, expected, new, seconds } => {
                 let (expected, new) =
-                    (expected.as_deref().unwrap_or("what is read"), new.as_deref().unwrap_or("nothing"));
+                    (expected.as_deref().unwrap_or("the value read"), new.as_deref().unwrap_or("nothing"));
                 let life = seconds.map_or_else(String::new, |seconds| format!(" for {seconds} s"));
                 write!(f, "compare {key} with {expected} and set {new}{life}")
             }
             Self::Watch { key } => write!(f, "watch {key}"),
-            Self::Follow { topic } => write!(f, "follow who is present under {topic}"),
-            Self::Track { topic, meta } => write!(f, "be present under {topic} with {meta}"),
-            Self::Untrack => f.write_str("be present no more"),
+            Self::Follow { topic } => write!(f, "watch presence in {topic}"),
+            Self::Track { topic, meta } => write!(f, "track in {topic} with {meta}"),
+            Self::Untrack => f.write_str("untrack"),
             Self::Subscribe { topic } => write!(f, "subscribe {topic}"),
             Self::Unsubscribe { topic } => write!(f, "unsubscribe {topic}"),
-            Self::SubscribePattern { pattern } => write!(f, "subscribe all of {pattern}"),
-            Self::UnsubscribePattern { pattern } => write!(f, "unsubscribe all of {pattern}"),
+            Self::SubscribePattern { pattern } => write!(f, "psubscribe {pattern}"),
+            Self::UnsubscribePattern { pattern } => write!(f, "punsubscribe {pattern}"),
             Self::Dawdle => f.write_str("stop reading"),
-            Self::Listen => f.write_str("read again"),
+            Self::Listen => f.write_str("resume reading"),
             Self::EndSession => f.write_str("end the session"),
-            Self::GiveUp => f.write_str("give up"),
+            Self::GiveUp => f.write_str("cancel the wait"),
         }
     }
 }

@@ -182,24 +182,28 @@ impl fmt::Display for Fault {
         match self {
             Self::Start { node } => write!(f, "n{node} starts"),
             Self::Crash { node } => write!(f, "n{node} crashes"),
-            Self::PowerOff { node } => write!(f, "n{node} loses its power"),
+            Self::PowerOff { node } => write!(f, "n{node} loses power"),
             Self::Leave { node } => write!(f, "n{node} leaves"),
-            Self::Pause { node } => write!(f, "n{node} stops"),
-            Self::Resume { node } => write!(f, "n{node} goes on"),
-            Self::Cut { from, to } => write!(f, "n{to} does not hear n{from} any more"),
-            Self::Mend { from, to } => write!(f, "n{to} hears n{from} again"),
-            Self::Lose { from, to, percent: 100 } => write!(f, "no datagram of n{from} reaches n{to}"),
-            Self::Lose { from, to, percent } => write!(f, "{percent} % of what n{from} sends n{to} is lost"),
-            Self::Repeat { from, to, percent } => write!(f, "{percent} % of n{from}'s datagrams reach n{to} twice"),
-            Self::Delay { from, to, min_ms, max_ms } => write!(f, "n{from} to n{to} takes {min_ms} to {max_ms} ms"),
-            Self::Clog { from, to, ms } => write!(f, "what n{from} sends n{to} is stuck for {ms} ms"),
-            Self::Narrow { from, to, bytes_per_second: 0 } => write!(f, "no stream of n{from} reaches n{to}"),
-            Self::Narrow { from, to, bytes_per_second } => {
-                write!(f, "n{from} to n{to} carries {bytes_per_second} B/s")
+            Self::Pause { node } => write!(f, "n{node} is paused"),
+            Self::Resume { node } => write!(f, "n{node} resumes"),
+            Self::Cut { from, to } => write!(f, "n{to} no longer receives from n{from}"),
+            Self::Mend { from, to } => write!(f, "n{to} receives from n{from} again"),
+            Self::Lose { from, to, percent: 100 } => write!(f, "all datagrams from n{from} to n{to} are lost"),
+            Self::Lose { from, to, percent } => write!(f, "{percent} % of the traffic from n{from} to n{to} is lost"),
+            Self::Repeat { from, to, percent } => {
+                write!(f, "{percent} % of the datagrams from n{from} to n{to} are duplicated")
             }
-            Self::Widen { from, to } => write!(f, "n{from} to n{to} is wide again"),
-            Self::SetClock { node, ahead_ms } => write!(f, "n{node}'s clock is set {ahead_ms:+} ms"),
-            Self::BreakSnapshot { from, to } => write!(f, "n{from}'s next snapshot to n{to} breaks"),
+            Self::Delay { from, to, min_ms, max_ms } => {
+                write!(f, "the latency from n{from} to n{to} is {min_ms} to {max_ms} ms")
+            }
+            Self::Clog { from, to, ms } => write!(f, "the traffic from n{from} to n{to} stalls for {ms} ms"),
+            Self::Narrow { from, to, bytes_per_second: 0 } => write!(f, "TCP from n{from} to n{to} is blocked"),
+            Self::Narrow { from, to, bytes_per_second } => {
+                write!(f, "the bandwidth from n{from} to n{to} is limited to {bytes_per_second} B/s")
+            }
+            Self::Widen { from, to } => write!(f, "the bandwidth from n{from} to n{to} is no longer limited"),
+            Self::SetClock { node, ahead_ms } => write!(f, "n{node}'s clock is offset by {ahead_ms:+} ms"),
+            Self::BreakSnapshot { from, to } => write!(f, "n{from}'s next snapshot to n{to} is interrupted"),
         }
     }
 }

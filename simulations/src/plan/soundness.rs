@@ -26,7 +26,7 @@ impl Plan {
         check_number_of_nodes(self.nodes)?;
         self.settings.check()?;
         if self.storm_ms.saturating_add(self.calm_ms) > LONGEST_MS {
-            return Err(format!("its storm and its calm last longer than {LONGEST_MS} ms"));
+            return Err(format!("its `storm_ms` and `calm_ms` add up to more than {LONGEST_MS} ms"));
         }
         let mut former_ms = 0;
         for (index, step) in self.steps.iter().enumerate() {
@@ -40,10 +40,13 @@ impl Plan {
 
     fn check_time(&self, step: &Step, former_ms: u64) -> Result<(), String> {
         if step.at_ms < former_ms {
-            return Err(format!("the step before it is later, at {former_ms} ms"));
+            return Err(format!("steps must be in time order, but the previous step is at {former_ms} ms"));
         }
         if step.at_ms >= self.storm_ms {
-            return Err(format!("it is not before the storm's end, at {} ms", self.storm_ms));
+            return Err(format!(
+                "steps must be before the end of the fault phase (`storm_ms`), at {} ms",
+                self.storm_ms
+            ));
         }
         Ok(())
     }
@@ -67,15 +70,15 @@ impl Plan {
         if node < self.nodes {
             return Ok(());
         }
-        Err(format!("there is no node {node}; the plan has {} of them, from 0", self.nodes))
+        Err(format!("there is no node {node}; the plan has {} nodes, numbered from 0", self.nodes))
     }
 }
 
 fn check_number_of_nodes(nodes: usize) -> Result<(), String> {
     match nodes {
-        0 => Err("a plan of 0 nodes tests nothing; its `nodes` has to be 1 or more".to_owned()),
+        0 => Err("a plan of 0 nodes tests nothing; its `nodes` must be 1 or more".to_owned()),
         1..=Plan::MOST_NODES => Ok(()),
-        _ => Err(format!("its `nodes` is {nodes}, and has to be {} or less", Plan::MOST_NODES)),
+        _ => Err(format!("its `nodes` is {nodes}, but must be {} or less", Plan::MOST_NODES)),
     }
 }
 
@@ -83,11 +86,11 @@ impl Settings {
     fn check(&self) -> Result<(), String> {
         check_order("its `latency_ms`", self.latency_ms)?;
         if self.gossip_ms == 0 {
-            return Err("its `gossip_ms` is 0: no node gossips all the time".to_owned());
+            return Err("its `gossip_ms` is 0, but must be positive".to_owned());
         }
         let mut config = self.config();
         config.name = Some("n0".to_owned());
-        config.cluster_config().map(drop).map_err(|error| format!("no node takes its settings: {error}"))
+        config.cluster_config().map(drop).map_err(|error| format!("its node settings are invalid: {error}"))
     }
 }
 
@@ -96,7 +99,7 @@ fn check_order<T: PartialOrd + fmt::Display>(name: &str, (least, most): (T, T)) 
     if least <= most {
         return Ok(());
     }
-    Err(format!("{name} is from {least} to {most}, which is upside down"))
+    Err(format!("{name} is from {least} to {most}, but the minimum must not exceed the maximum"))
 }
 
 impl Fault {
@@ -126,18 +129,18 @@ impl Fault {
 }
 
 fn check_ends(from: usize, to: usize) -> Result<(), String> {
-    if from == to { Err(format!("nothing lies between node {from} and itself")) } else { Ok(()) }
+    if from == to { Err(format!("there is no link between node {from} and itself")) } else { Ok(()) }
 }
 
 fn check_percent(percent: u8) -> Result<(), String> {
-    if percent > 100 { Err(format!("{percent} of a hundred are too many")) } else { Ok(()) }
+    if percent > 100 { Err(format!("a percentage must be at most 100, not {percent}")) } else { Ok(()) }
 }
 
 impl Ask {
     fn check(&self) -> Result<(), String> {
         let Self::Command { words, .. } = self else { return Ok(()) };
         let parsed = Command::parse(&words::split(words));
-        parsed.map(drop).map_err(|error| format!("{words:?} is no command: {error}"))
+        parsed.map(drop).map_err(|error| format!("{words:?} is not a valid command: {error}"))
     }
 }
 
@@ -169,16 +172,19 @@ mod tests {
         };
         let (from, to) = (0, 1);
         for (event, reason) in [
-            (Event::Fault(Fault::Crash { node: 99 }), "there is no node 99; the plan has 5 of them, from 0"),
+            (Event::Fault(Fault::Crash { node: 99 }), "there is no node 99; the plan has 5 nodes, numbered from 0"),
             (Event::Fault(Fault::Cut { from: 0, to: 5 }), "there is no node 5"),
             (command(5, "GET key"), "there is no node 5"),
-            (command(0, "FOO BAR"), "\"FOO BAR\" is no command: "),
-            (command(0, "GET"), "\"GET\" is no command: "),
-            (command(0, ""), "\"\" is no command: "),
-            (Event::Fault(Fault::Cut { from: 2, to: 2 }), "nothing lies between node 2 and itself"),
-            (Event::Fault(Fault::Lose { from, to, percent: 101 }), "101 of a hundred are too many"),
-            (Event::Fault(Fault::Repeat { from, to, percent: 200 }), "200 of a hundred are too many"),
-            (Event::Fault(Fault::Delay { from, to, min_ms: 9, max_ms: 1 }), "from 9 to 1, which is upside down"),
+            (command(0, "FOO BAR"), "\"FOO BAR\" is not a valid command: "),
+            (command(0, "GET"), "\"GET\" is not a valid command: "),
+            (command(0, ""), "\"\" is not a valid command: "),
+            (Event::Fault(Fault::Cut { from: 2, to: 2 }), "there is no link between node 2 and itself"),
+            (Event::Fault(Fault::Lose { from, to, percent: 101 }), "a percentage must be at most 100, not 101"),
+            (Event::Fault(Fault::Repeat { from, to, percent: 200 }), "a percentage must be at most 100, not 200"),
+            (
+                Event::Fault(Fault::Delay { from, to, min_ms: 9, max_ms: 1 }),
+                "from 9 to 1, but the minimum must not exceed the maximum",
+            ),
         ] {
             let told = reason_against(event);
             assert!(told.starts_with("step 1 of 1, at 1000 ms: ") && told.contains(reason), "{told}");
@@ -189,11 +195,14 @@ mod tests {
     fn steps_are_in_order_and_before_the_storms_end() {
         let step = |at_ms| Step { at_ms, event: Event::Fault(Fault::Crash { node: 0 }) };
         let reversed = Plan { steps: vec![step(2_000), step(1_000)], ..plan() };
-        assert_eq!(reversed.check().unwrap_err(), "step 2 of 2, at 1000 ms: the step before it is later, at 2000 ms");
+        assert_eq!(
+            reversed.check().unwrap_err(),
+            "step 2 of 2, at 1000 ms: steps must be in time order, but the previous step is at 2000 ms"
+        );
         let late = Plan { steps: vec![step(60_000)], ..plan() };
         assert_eq!(
             late.check().unwrap_err(),
-            "step 1 of 1, at 60000 ms: it is not before the storm's end, at 60000 ms"
+            "step 1 of 1, at 60000 ms: steps must be before the end of the fault phase (`storm_ms`), at 60000 ms"
         );
     }
 
@@ -205,12 +214,15 @@ mod tests {
             plan
         };
         for (plan, reason) in [
-            (Plan { nodes: 0, ..plan() }, "a plan of 0 nodes tests nothing; its `nodes` has to be 1 or more"),
-            (Plan { nodes: 2001, ..plan() }, "has to be 2000 or less"),
-            (Plan { storm_ms: u64::MAX, ..plan() }, "last longer than"),
-            (settings(|settings| settings.latency_ms = (10, 1)), "`latency_ms` is from 10 to 1, which is upside down"),
+            (Plan { nodes: 0, ..plan() }, "a plan of 0 nodes tests nothing; its `nodes` must be 1 or more"),
+            (Plan { nodes: 2001, ..plan() }, "must be 2000 or less"),
+            (Plan { storm_ms: u64::MAX, ..plan() }, "add up to more than"),
+            (
+                settings(|settings| settings.latency_ms = (10, 1)),
+                "`latency_ms` is from 10 to 1, but the minimum must not exceed the maximum",
+            ),
             (settings(|settings| settings.gossip_ms = 0), "its `gossip_ms` is 0"),
-            (settings(|settings| settings.max_memory_bytes = 0), "no node takes its settings: "),
+            (settings(|settings| settings.max_memory_bytes = 0), "its node settings are invalid: "),
         ] {
             let told = plan.check().unwrap_err();
             assert!(told.contains(reason), "{told}");

@@ -122,7 +122,7 @@ impl<'a> Player<'a> {
                 former.leave(self.stage);
             }
         }
-        let client = self.clients.get_mut(&number).expect("it sits there now");
+        let client = self.clients.get_mut(&number).expect("the client was just inserted");
         client.ask(ask, &look, self.stage);
     }
 

@@ -165,5 +165,5 @@ fn sorted<T: Ord>(found: Result<Vec<T>, Error>) -> Vec<T> {
 }
 
 fn now<T>(answer: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-    answer.now_or_never().expect("reading takes no time")
+    answer.now_or_never().expect("a read completes immediately")
 }

@@ -73,7 +73,7 @@ impl Watcher {
 
     fn apply(&self, slots: &mut Slots, change: &Change) {
         if !slots.apply(change) {
-            self.note_misfit(|| format!("{change:?} does not fit {:?}", slots.shown()));
+            self.note_misfit(|| format!("{change:?} is inconsistent with {:?}", slots.shown()));
         }
     }
 
@@ -82,7 +82,7 @@ impl Watcher {
         let mut present: BTreeMap<(Bytes, PresenceRef), Bytes> = BTreeMap::new();
         while let Some(diff) = diffs.recv().await {
             if !apply(&mut present, &diff) {
-                self.note_misfit(|| format!("{diff:?} does not fit {present:?}"));
+                self.note_misfit(|| format!("{diff:?} is inconsistent with {present:?}"));
             }
             let fields = present.iter().map(|((key, reference), meta)| {
                 (Bytes::from([reference.to_string().as_bytes(), key].concat()), meta.clone())

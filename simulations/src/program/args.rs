@@ -10,8 +10,7 @@ use headcount_simulations::trial::Where;
 /// How many nodes a cluster may have that is drawn.
 const NODES: RangeInclusive<u64> = 2..=Plan::MOST_NODES as u64;
 
-/// Plays simulated clusters, one per seed, and checks what headcount promises; replays and shrinks the plans of those
-/// that fail
+/// Simulates one cluster per seed and checks headcount's guarantees; replays and shrinks the plans that fail
 #[derive(Debug, Parser)]
 #[command(name = "headcount-simulations", version, arg_required_else_help = true)]
 pub(super) struct Arguments {
@@ -21,21 +20,21 @@ pub(super) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Task {
-    /// Play one seed of a scenario
+    /// Run one seed of a scenario
     Run(RunTask),
-    /// Play many seeds
+    /// Run many seeds
     Swarm(SwarmTask),
-    /// Play a plan from a file, or a seed, once more
+    /// Replay a plan file or a seed
     Replay(ReplayTask),
-    /// Find a smaller plan that breaks the same promise, and write it to a file
+    /// Find a smaller plan that violates the same guarantee, and write it to a file
     Shrink(ShrinkTask),
-    /// Play each seed in two processes, and check that both deliver the same bytes at the same times
+    /// Run each seed in two processes, and check that both deliver the same bytes at the same times
     Meta(MetaTask),
-    /// Measure what clusters of several sizes cost, and how the cost grows
+    /// Measure traffic and latency at several cluster sizes, and how they grow
     Scale(ScaleTask),
     /// List the scenarios
     List,
-    /// Print the hash of everything that is delivered while a seed is played
+    /// Print the hash of everything that is delivered while a seed runs
     #[command(hide = true)]
     Trace(Story),
 }
@@ -51,19 +50,19 @@ impl Task {
 /// Which story.
 #[derive(Debug, Clone, Args)]
 pub(super) struct Story {
-    /// The seed, which decides everything that is random
+    /// The seed, which determines every random choice
     #[arg(long, default_value_t = 0, value_parser = whole::<u64>(0..=u64::MAX))]
     pub(super) seed: u64,
     /// The name of a scenario; `list` shows them all [default: storm]
     #[arg(long)]
     pub(super) scenario: Option<String>,
-    /// How many nodes, 2 or more; only a plan in a file may have 1 [default: as the scenario says]
+    /// The number of nodes, 2 or more; only a plan file may have 1 [default: set by the scenario]
     #[arg(long, value_parser = whole::<u32>(NODES))]
     pub(super) nodes: Option<u32>,
-    /// For how many minutes of virtual time faults happen
+    /// Minutes of virtual time during which faults are injected
     #[arg(long, default_value_t = 10, value_parser = whole::<u64>(1..=10_000))]
     pub(super) minutes: u64,
-    /// `core` plays only the state machines of the nodes, which is fast; `full` plays whole nodes on a simulated
+    /// `core` runs only the state machines of the nodes, which is fast; `full` runs complete nodes on a simulated
     /// network
     #[arg(long, value_enum, default_value_t = World::Core)]
     pub(super) world: World,
@@ -94,46 +93,46 @@ pub(super) struct Output {
     /// Print the steps of the plan
     #[arg(long)]
     pub(super) print: bool,
-    /// Print each answer and each message that clients got, with its time
+    /// Print every reply and message that clients received, with its time
     #[arg(long)]
     pub(super) answers: bool,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct SwarmTask {
-    /// How many seeds
+    /// The number of seeds
     #[arg(long, default_value_t = 1000, value_parser = whole::<u64>(1..=u64::MAX))]
     pub(super) seeds: u64,
     /// The first seed
     #[arg(long, default_value_t = 0, value_parser = whole::<u64>(0..=u64::MAX))]
     pub(super) from: u64,
-    /// Play only this scenario [default: a storm for every other seed, and the other scenarios in turn]
+    /// Run only this scenario [default: a storm for every other seed, and the other scenarios in turn]
     #[arg(long)]
     pub(super) scenario: Option<String>,
-    /// How many nodes [default: as each scenario says]
+    /// The number of nodes [default: set by each scenario]
     #[arg(long, value_parser = whole::<u32>(NODES))]
     pub(super) nodes: Option<u32>,
-    /// For how many minutes of virtual time faults happen in each
+    /// Minutes of virtual time during which faults are injected, per seed
     #[arg(long, default_value_t = 10, value_parser = whole::<u64>(1..=10_000))]
     pub(super) minutes: u64,
-    /// `core` plays only the state machines of the nodes, which is fast; `full` plays whole nodes on a simulated
+    /// `core` runs only the state machines of the nodes, which is fast; `full` runs complete nodes on a simulated
     /// network
     #[arg(long, value_enum, default_value_t = World::Core)]
     pub(super) world: World,
-    /// How many seeds to play at the same time [default: the number of cores]
+    /// The number of seeds to run in parallel [default: the number of cores]
     #[arg(long, value_parser = whole::<u16>(1..=1024))]
     pub(super) jobs: Option<u16>,
-    /// Stop at the first seed that breaks a promise
+    /// Stop at the first seed that violates a guarantee
     #[arg(long)]
     pub(super) until_broken: bool,
-    /// Play only the seeds that are noted because they once broke a promise
+    /// Run only the regression seeds, each of which once violated a guarantee
     #[arg(long, conflicts_with_all = ["seeds", "from", "scenario", "nodes", "minutes", "world"])]
     pub(super) regressions: bool,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct ReplayTask {
-    /// The file of a plan [default: play the seed]
+    /// A plan file [default: generate the plan from the seed]
     #[arg(conflicts_with_all = ["seed", "scenario", "nodes", "minutes"])]
     pub(super) file: Option<PathBuf>,
     #[command(flatten)]
@@ -144,12 +143,12 @@ pub(super) struct ReplayTask {
 
 #[derive(Debug, Args)]
 pub(super) struct ShrinkTask {
-    /// The file of a plan [default: play the seed]
+    /// A plan file [default: generate the plan from the seed]
     #[arg(conflicts_with_all = ["seed", "scenario", "nodes", "minutes"])]
     pub(super) file: Option<PathBuf>,
     #[command(flatten)]
     pub(super) story: Story,
-    /// How many smaller plans to play at most
+    /// The maximum number of smaller plans to try
     #[arg(long, default_value_t = 400, value_parser = whole::<usize>(0..=u64::MAX))]
     pub(super) tries: usize,
     /// The file for the smallest plan
@@ -159,23 +158,23 @@ pub(super) struct ShrinkTask {
 
 #[derive(Debug, Args)]
 pub(super) struct MetaTask {
-    /// How many seeds to play of each scenario
+    /// The number of seeds per scenario
     #[arg(long, default_value_t = 1, value_parser = whole::<u64>(1..=u64::MAX))]
     pub(super) seeds: u64,
-    /// Play only this scenario [default: all]
+    /// Run only this scenario [default: all]
     #[arg(long)]
     pub(super) scenario: Option<String>,
-    /// For how many minutes of virtual time faults happen in each
+    /// Minutes of virtual time during which faults are injected, per seed
     #[arg(long, default_value_t = 1, value_parser = whole::<u64>(1..=10_000))]
     pub(super) minutes: u64,
-    /// Play only in this world [default: both]
+    /// Run only in this world [default: both]
     #[arg(long, value_enum)]
     pub(super) world: Option<World>,
 }
 
 #[derive(Debug, Args)]
 pub(super) struct ScaleTask {
-    /// The numbers of nodes to measure, separated by commas; the time to measure grows faster than their square
+    /// The numbers of nodes to measure, separated by commas; the run time grows faster than their square
     #[arg(long, value_delimiter = ',', default_values_t = [10, 30, 100, 300], value_parser = whole::<u32>(NODES))]
     pub(super) nodes: Vec<u32>,
     /// The file for the plots
@@ -188,8 +187,8 @@ fn whole<T: TryFrom<u64>>(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result
     move |text| {
         let number = text.parse().ok().filter(|number| range.contains(number));
         number.and_then(|number| T::try_from(number).ok()).ok_or_else(|| match (range.start(), range.end()) {
-            (least, &u64::MAX) => format!("a whole number is expected, {least} or more"),
-            (least, most) => format!("a whole number is expected, from {least} to {most}"),
+            (least, &u64::MAX) => format!("expected an integer, {least} or more"),
+            (least, most) => format!("expected an integer from {least} to {most}"),
         })
     }
 }
@@ -235,10 +234,10 @@ mod tests {
     #[test]
     fn a_value_that_is_no_number_is_refused_with_the_range() {
         for (line, expected) in [
-            ("swarm --seeds abc", "'abc' for '--seeds <SEEDS>': a whole number is expected, 1 or more"),
-            ("swarm --seeds 0", "'0' for '--seeds <SEEDS>': a whole number is expected, 1 or more"),
-            ("run --seed 1.5", "'1.5' for '--seed <SEED>': a whole number is expected, 0 or more"),
-            ("run --nodes 1", "'1' for '--nodes <NODES>': a whole number is expected, from 2 to 2000"),
+            ("swarm --seeds abc", "'abc' for '--seeds <SEEDS>': expected an integer, 1 or more"),
+            ("swarm --seeds 0", "'0' for '--seeds <SEEDS>': expected an integer, 1 or more"),
+            ("run --seed 1.5", "'1.5' for '--seed <SEED>': expected an integer, 0 or more"),
+            ("run --nodes 1", "'1' for '--nodes <NODES>': expected an integer from 2 to 2000"),
         ] {
             let error = Arguments::try_parse_from(format!("x {line}").split(' ')).unwrap_err().to_string();
             assert!(error.contains(expected), "{line}: {error}");

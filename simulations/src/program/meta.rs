@@ -24,7 +24,7 @@ pub(super) fn run(task: &MetaTask) -> Result<bool, Failure> {
             }
         }
     }
-    say!("{}", if good { "each seed gave one history" } else { "a seed gave two histories" });
+    say!("{}", if good { "every seed was deterministic" } else { "a seed produced two different histories" });
     Ok(good)
 }
 
@@ -36,9 +36,9 @@ fn compare(scenario: &str, seed: u64, minutes: u64, world: Where) -> Result<bool
     second.current_dir(std::env::temp_dir());
     let (first, second) = (said(&mut first)?, said(&mut second)?);
     let same = first == second;
-    say!("{world} {scenario} seed {seed}: {first} {}", if same { "twice" } else { "and then another" });
+    say!("{world} {scenario} seed {seed}: {first} {}", if same { "twice" } else { "but the second run differed" });
     if !same {
-        say!("  second time: {second}");
+        say!("  second run: {second}");
     }
     Ok(same)
 }

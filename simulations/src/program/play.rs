@@ -53,9 +53,9 @@ fn play(plan: &Plan, world: Where, command: &str, output: &Output) -> Result<boo
 /// How a promise fared. One of which nothing was judged was not kept either.
 fn outcome(verdict: &Verdict) -> String {
     match (verdict.is_kept(), verdict.judged) {
-        (true, 0) => "not put to the test".to_owned(),
-        (true, judged) => format!("kept    {judged:>9} judged"),
-        (false, judged) => format!("BROKEN  {judged:>9} judged"),
+        (true, 0) => "not exercised".to_owned(),
+        (true, judged) => format!("held    {judged:>9} checks"),
+        (false, judged) => format!("VIOLATED{judged:>9} checks"),
     }
 }
 
@@ -67,7 +67,7 @@ fn answers(trial: &Trial) {
         (at, format!("n{} client {} at {}: {words}", asked.node, asked.client, report::clock(asked.at)))
     });
     let heard = history.heard.iter().map(|heard| {
-        (heard.at, format!("n{} client {} hears on {}: {:?}", heard.node, heard.client, heard.topic, heard.event))
+        (heard.at, format!("n{} client {} receives on {}: {:?}", heard.node, heard.client, heard.topic, heard.event))
     });
     let mut lines: Vec<(u64, String)> = asked.chain(heard).collect();
     lines.sort_by_key(|(at, _)| *at);
@@ -82,7 +82,7 @@ const MOST_BREACHES: usize = 5;
 /// What was broken, where, and how to see it again.
 pub(super) fn failure(trial: &Trial, command: &str) -> String {
     let plan = &trial.plan;
-    let mut lines = vec![format!("{} seed {} broke a promise (commit {COMMIT}):", plan.scenario, plan.seed)];
+    let mut lines = vec![format!("{} seed {} violated a guarantee (commit {COMMIT}):", plan.scenario, plan.seed)];
     for verdict in trial.broken() {
         lines.push(format!("  {}: {}", verdict.promise, verdict.words));
         for breach in verdict.broken.iter().take(MOST_BREACHES) {
@@ -92,6 +92,6 @@ pub(super) fn failure(trial: &Trial, command: &str) -> String {
             lines.push(format!("    and {} more", verdict.broken.len() - MOST_BREACHES));
         }
     }
-    lines.push(format!("  see it again: {command}"));
+    lines.push(format!("  to reproduce: {command}"));
     lines.join("\n")
 }

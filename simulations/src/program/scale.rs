@@ -41,7 +41,7 @@ pub(super) fn run(task: &ScaleTask) -> Result<bool, Failure> {
         "idle B/node/s",
         "msg/write",
         "B/write",
-        "all have it",
+        "replicated",
         "B/join",
         "joined in"
     );
@@ -63,13 +63,13 @@ pub(super) fn run(task: &ScaleTask) -> Result<bool, Failure> {
     let of =
         |value: fn(&Measured) -> f64| measured.iter().map(|one| (one.nodes as f64, value(one))).collect::<Vec<_>>();
     let series: [(&str, Vec<(f64, f64)>); 7] = [
-        ("messages per node and second, idle", of(|one| one.idle_messages)),
-        ("bytes per node and second, idle", of(|one| one.idle_bytes)),
+        ("messages per node per second, idle", of(|one| one.idle_messages)),
+        ("bytes per node per second, idle", of(|one| one.idle_bytes)),
         ("messages per write", of(|one| one.write_messages)),
         ("bytes per write", of(|one| one.write_bytes)),
-        ("milliseconds until all have a write", of(|one| one.converged_ms as f64)),
-        ("bytes of a join, all nodes together", of(|one| one.join_bytes)),
-        ("milliseconds until a joining node is ready and linked with all", of(|one| one.joined_ms as f64)),
+        ("milliseconds until a write reaches all nodes", of(|one| one.converged_ms as f64)),
+        ("bytes per join, summed over all nodes", of(|one| one.join_bytes)),
+        ("milliseconds until a joining node is ready and linked with all nodes", of(|one| one.joined_ms as f64)),
     ];
     let mut notes: Vec<String> = Vec::new();
     if measured.len() > 1 {
@@ -79,7 +79,7 @@ pub(super) fn run(task: &ScaleTask) -> Result<bool, Failure> {
     for note in &notes {
         say!("{note}");
     }
-    write(&task.report, &report::growth("What a cluster costs as it grows", &notes, &series))?;
+    write(&task.report, &report::growth("Cost by cluster size", &notes, &series))?;
     say!("report: {}", task.report.display());
     Ok(true)
 }
@@ -88,7 +88,7 @@ pub(super) fn run(task: &ScaleTask) -> Result<bool, Failure> {
 fn law(points: &[(f64, f64)]) -> String {
     let power = exponent(points);
     let words = match power {
-        flat if flat.abs() < 0.15 => "the same however many nodes there are",
+        flat if flat.abs() < 0.15 => "independent of the number of nodes",
         slow if slow < 0.85 => "slower than the number of nodes",
         linear if linear < 1.15 => "with the number of nodes",
         steep if steep < 1.85 => "faster than the number of nodes",
@@ -103,7 +103,8 @@ fn sensible(idle_bytes: &[(f64, f64)]) -> Option<String> {
     let (nodes, bytes) = *idle_bytes.last()?;
     let most = nodes * (SENSIBLE_IDLE / bytes).powf(1.0 / power);
     Some(format!(
-        "from {most:.0} nodes on, an idle node receives more than a million bits a second: a full mesh does not suit larger clusters"
+        "from {most:.0} nodes upwards, an idle node receives more than 1 Mbit/s: a full mesh does not suit larger \
+         clusters"
     ))
 }
 
@@ -167,7 +168,7 @@ fn write_some(world: &mut CoreWorld, nodes: usize, idle: &Carried) -> Result<(f6
     let (before, began) = (world.carried(), world.now_ms());
     for number in 0..WRITES {
         let node = number % nodes.min(WRITERS);
-        let Some(look) = world.look(node) else { return Err(format!("n{node} does not run")) };
+        let Some(look) = world.look(node) else { return Err(format!("n{node} is not running")) };
         let job = async move { drop(look.presence.sadd("scale", format!("m{number}")).await) };
         world.run(node, Box::pin(job));
         pass(world, WRITE_GAP_MS);
@@ -199,7 +200,7 @@ fn join(world: &mut CoreWorld, nodes: usize, idle: &Carried) -> Result<(u64, f64
 /// How long it takes until all nodes have a write of the first.
 fn converge(world: &mut CoreWorld, nodes: usize) -> Result<u64, Failure> {
     let began = world.now_ms();
-    let Some(look) = world.look(0) else { return Err("n0 does not run".to_owned()) };
+    let Some(look) = world.look(0) else { return Err("n0 is not running".to_owned()) };
     world.run(0, Box::pin(async move { drop(look.presence.set("scale:last", "x").await) }));
     let has = |world: &CoreWorld, node: usize| {
         let found = world.look(node).and_then(|look| look.presence.get("scale:last").now_or_never());

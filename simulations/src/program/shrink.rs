@@ -15,10 +15,10 @@ pub(super) fn run(task: &ShrinkTask) -> Result<bool, Failure> {
     let (plan, _) = task.story.plan_or(task.file.as_deref())?;
     let world: Where = task.story.world.into();
     let Some(promise) = Trial::of(&plan, world).broken().map(|verdict| verdict.promise).next() else {
-        return Err("the plan breaks no promise, so there is nothing to shrink".to_owned());
+        return Err("the plan violates no guarantee, so there is nothing to shrink".to_owned());
     };
     check_writable(&task.output)?;
-    say!("{promise} is broken by {}", size(&plan));
+    say!("{promise} is violated by {}", size(&plan));
     let bar = ProgressBar::new(task.tries as u64);
     let small = shrinking::shrink(&plan, task.tries, &mut |candidate: &Plan| {
         bar.inc(1);
@@ -30,7 +30,7 @@ pub(super) fn run(task: &ShrinkTask) -> Result<bool, Failure> {
     for step in &small.steps {
         say!("  {}  {}", report::clock(step.at_ms), report::step_words(&step.event));
     }
-    say!("see it again: {} replay {} --world {world}", program(), task.output.display());
+    say!("to reproduce: {} replay {} --world {world}", program(), task.output.display());
     Ok(true)
 }
 

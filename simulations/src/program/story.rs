@@ -48,13 +48,13 @@ fn read(file: &Path) -> Result<Plan, Failure> {
     let text = fs::read_to_string(file).map_err(|error| unreadable(file, &error))?;
     let plan: Plan = serde_json::from_str(&text).map_err(|error| {
         let what = match error.classify() {
-            Category::Data => "no plan",
-            Category::Syntax | Category::Eof | Category::Io => "not JSON",
+            Category::Data => "not a valid plan",
+            Category::Syntax | Category::Eof | Category::Io => "not valid JSON",
         };
         format!("{shown} is {what}: {error}; `run --plan FILE.json` and `shrink` write plans")
     })?;
     let sound = scenario(&plan.scenario).and_then(|_| plan.check());
-    sound.map_err(|reason| format!("{shown} is no plan: {reason}"))?;
+    sound.map_err(|reason| format!("{shown} is not a valid plan: {reason}"))?;
     Ok(plan)
 }
 
@@ -63,7 +63,7 @@ fn unreadable(file: &Path, error: &io::Error) -> Failure {
     let shown = file.display();
     match file.to_str().and_then(|name| name.parse::<u64>().ok()) {
         Some(seed) => {
-            format!("{shown} cannot be read: {error}; a plan's file is expected here, and a seed as `--seed {seed}`")
+            format!("{shown} cannot be read: {error}; this argument is a plan file, so pass a seed as `--seed {seed}`")
         }
         None => format!("{shown} cannot be read: {error}"),
     }
@@ -73,20 +73,21 @@ fn unreadable(file: &Path, error: &io::Error) -> Failure {
 pub(super) fn scenario(name: &str) -> Result<&'static Scenario, Failure> {
     scenarios::by_name(name).ok_or_else(|| {
         if Task::is_named(name) {
-            return format!("there is no scenario {name:?}; that is a command of its own: {} {name}", program());
+            return format!("there is no scenario {name:?}; it is a subcommand: {} {name}", program());
         }
         let names: Vec<&str> = scenarios::ALL.iter().map(|scenario| scenario.name).collect();
         let nearest = names.iter().max_by(|a, b| jaro_winkler(name, a).total_cmp(&jaro_winkler(name, b)));
         let nearest = nearest.filter(|nearest| jaro_winkler(name, nearest) > ALIKE);
         let meant = nearest.map_or_else(|| ".".to_owned(), |nearest| format!("; did you mean {nearest:?}?"));
-        format!("there is no scenario {name:?}{meant} There are {}", names.join(", "))
+        format!("there is no scenario {name:?}{meant} The scenarios are {}", names.join(", "))
     })
 }
 
 pub(super) fn check_nodes(nodes: usize, world: Where) -> Result<(), Failure> {
     match world {
         Where::Full if nodes > MOST_FULL_NODES => Err(format!(
-            "the full world takes at most {MOST_FULL_NODES} nodes, not {nodes}; use fewer with --nodes, or --world core"
+            "the full world supports at most {MOST_FULL_NODES} nodes, not {nodes}; use fewer with --nodes, or --world \
+             core"
         )),
         Where::Full | Where::Core => Ok(()),
     }

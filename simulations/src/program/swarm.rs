@@ -89,7 +89,7 @@ pub(super) fn run(task: &SwarmTask) -> Result<End, Failure> {
     bar.finish_and_clear();
     sum.print(began.elapsed());
     if is_interrupted {
-        say!("interrupted: {} of {count} seeds were judged; {}", sum.played, how_to_go_on(task, judged.before as u64));
+        say!("interrupted: {} of {count} seeds were checked; {}", sum.played, how_to_go_on(task, judged.before as u64));
         return Ok(End::Interrupted);
     }
     let complete = sum.print_missing(excuse(task, sum.played));
@@ -103,13 +103,13 @@ fn excuse(task: &SwarmTask, played: u64) -> Option<String> {
     }
     let is_enough = played >= ENOUGH_SEEDS && played.saturating_mul(task.minutes) >= ENOUGH_MINUTES;
     let seeds = if played == 1 { "seed is" } else { "seeds are" };
-    (!is_enough).then(|| format!("{played} {seeds} too few for"))
+    (!is_enough).then(|| format!("{played} {seeds} too few to cover"))
 }
 
 /// The command that plays the seeds which an interrupted swarm has not judged, the first `judged` being done.
 fn how_to_go_on(task: &SwarmTask, judged: u64) -> String {
     if task.regressions {
-        return "a swarm of noted seeds always starts with the first; run it again".to_owned();
+        return "a swarm of regression seeds always starts with the first; run it again".to_owned();
     }
     let from = task.from.saturating_add(judged);
     let (seeds, minutes, world) = (task.seeds - judged, task.minutes, Where::from(task.world));
@@ -125,7 +125,7 @@ fn how_to_go_on(task: &SwarmTask, judged: u64) -> String {
     if task.until_broken {
         command.push_str(" --until-broken");
     }
-    format!("go on with --from {from}: {command}")
+    format!("continue with --from {from}: {command}")
 }
 
 /// Which seeds have been judged: several are played at a time, and they end in any order.
@@ -152,10 +152,10 @@ fn bar(count: u64) -> ProgressBar {
     if let Ok(style) = ProgressStyle::with_template("{bar:20} {pos}/{len} seeds, {per_sec}, {eta} left; {msg}") {
         bar.set_style(style.with_key("per_sec", |state: &ProgressState, text: &mut dyn Write| {
             // A terminal that takes no more text is no matter of the swarm's.
-            let _ = write!(text, "{:.1} a second", state.per_sec());
+            let _ = write!(text, "{:.1} per second", state.per_sec());
         }));
     }
-    bar.set_message("all kept");
+    bar.set_message("no violations");
     bar
 }
 
@@ -266,7 +266,7 @@ impl Sum {
 
     /// What came of all so far, for a line that is written over.
     fn shortly(&self) -> String {
-        let kept = if self.failed == 0 { "all kept".to_owned() } else { format!("{} FAILED", self.failed) };
+        let kept = if self.failed == 0 { "no violations".to_owned() } else { format!("{} FAILED", self.failed) };
         format!("{kept}, {} faults", self.faults())
     }
 
@@ -280,14 +280,15 @@ impl Sum {
         let seconds = took.as_secs_f64().max(0.001);
         let hours = self.virtual_ms as f64 / 3_600_000.0;
         say!(
-            "{} seeds, {} of them broke a promise; {} commands asked, {} faults that did something",
+            "{} seeds, {} of them violated a guarantee; {} commands sent, {} faults that had an effect",
             self.played,
             self.failed,
             self.asked,
             self.faults()
         );
         say!(
-            "{seconds:.1} s, {:.2} seeds and {:.0} commands a second; {hours:.1} virtual hours, {:.1} of them in a real minute",
+            "{seconds:.1} s, {:.2} seeds and {:.0} commands per second; {hours:.1} virtual hours, {:.1} per real \
+             minute",
             self.played as f64 / seconds,
             self.asked as f64 / seconds,
             hours * 60.0 / seconds
@@ -295,7 +296,7 @@ impl Sum {
         for (occurrence, count) in &self.occurred {
             say!("  {count:>9}  {occurrence}");
         }
-        say!("judged:");
+        say!("checks:");
         for Judgement { promise, words, judged } in &self.judged {
             say!("  {judged:>9}  {promise:<9} {words}");
         }
@@ -314,16 +315,16 @@ impl Sum {
             return true;
         }
         if let Some(excuse) = excuse {
-            say!("{excuse} all kinds of faults and promises: {count} of them did not occur");
+            say!("{excuse} all kinds of faults and guarantees: {count} of them did not occur");
             return true;
         }
         if !missing.is_empty() {
             say!("never occurred: {}", missing.join("; "));
         }
         if !silent.is_empty() {
-            say!("never judged: {}", silent.join(", "));
+            say!("never checked: {}", silent.join(", "));
         }
-        say!("in this many seeds each of these must occur at least once, so the swarm tests less than it should");
+        say!("with this many seeds, each of these must occur at least once, so the swarm covers less than it should");
         false
     }
 }

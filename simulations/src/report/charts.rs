@@ -30,7 +30,7 @@ pub(super) fn convergence(history: &History) -> String {
         }
         (seconds(sample), (sample.at - agreed_at) as f64 / 1000.0)
     });
-    let line = Line { name: "seconds since all agreed".to_owned(), points: points.collect() };
+    let line = Line { name: "seconds since all nodes agreed".to_owned(), points: points.collect() };
     plot("convergence delay", &[line])
 }
 
@@ -46,7 +46,7 @@ pub(super) fn owned_rows(history: &History) -> String {
             Line { name: format!("n{node}"), points: points.collect() }
         })
         .collect();
-    plot("owned rows by node", &lines)
+    plot("ephemeral entries by node", &lines)
 }
 
 /// Bytes a second, of gossip and of links.
@@ -61,12 +61,12 @@ pub(super) fn bytes(history: &History) -> String {
             .collect()
     };
     let lines = [
-        Line { name: "links, bytes a second".to_owned(), points: rate(|sample| sample.carried.frame_bytes) },
-        Line { name: "gossip, bytes a second".to_owned(), points: rate(|sample| sample.carried.datagram_bytes) },
+        Line { name: "links, bytes per second".to_owned(), points: rate(|sample| sample.carried.frame_bytes) },
+        Line { name: "gossip, bytes per second".to_owned(), points: rate(|sample| sample.carried.datagram_bytes) },
     ];
     let carried = &history.carried;
     let sum = format!(
-        "<p class=\"legend\">In all {} frames ({} bytes) and {} datagrams ({} bytes).</p>",
+        "<p class=\"legend\">In total: {} frames ({} bytes) and {} datagrams ({} bytes).</p>",
         carried.frames, carried.frame_bytes, carried.datagrams, carried.datagram_bytes
     );
     plot("bytes between nodes", &lines) + &sum

@@ -31,7 +31,7 @@ pub fn html(trial: &Trial, command: &str, commit: &str) -> String {
     page.facts(&[
         ("world", trial.world.to_string()),
         ("nodes", plan.nodes.to_string()),
-        ("length", format!("{} + {} of calm", clock(plan.storm_ms), clock(plan.calm_ms))),
+        ("length", format!("{} + {} without faults", clock(plan.storm_ms), clock(plan.calm_ms))),
         ("steps", plan.steps.len().to_string()),
         ("trace", format!("{:016x}", trial.trace_hash())),
         ("commit", commit.to_owned()),
@@ -41,7 +41,7 @@ pub fn html(trial: &Trial, command: &str, commit: &str) -> String {
     if let Some(history) = &trial.history {
         page.section("Nodes and faults", &timeline::svg(history));
         page.section("Convergence", &charts::convergence(history));
-        page.section("Owned rows that each node shows", &charts::owned_rows(history));
+        page.section("Ephemeral entries visible on each node", &charts::owned_rows(history));
         page.section("Bytes between nodes", &charts::bytes(history));
         occurrences(&mut page, history);
     }
@@ -53,25 +53,25 @@ pub fn html(trial: &Trial, command: &str, commit: &str) -> String {
 fn verdicts(page: &mut Page, trial: &Trial) {
     let rows = trial.verdicts.iter().map(|verdict| {
         let outcome = match (verdict.broken.len(), verdict.judged) {
-            (0, 0) => "not put to the test".to_owned(),
-            (0, _) => "kept".to_owned(),
-            (times, _) => format!("broken {times} times"),
+            (0, 0) => "not exercised".to_owned(),
+            (0, _) => "held".to_owned(),
+            (times, _) => format!("violated {times} times"),
         };
         vec![verdict.promise.to_owned(), verdict.words.to_owned(), verdict.judged.to_string(), outcome]
     });
-    page.table("Promises", &["", "promise", "judged", "verdict"], rows);
+    page.table("Guarantees", &["", "guarantee", "checks", "result"], rows);
     let lines = trial.broken().flat_map(|verdict| {
         let line =
             |breach: &crate::checkers::Breach| format!("{}  {}: {}", clock(breach.at), verdict.promise, breach.words);
         verdict.broken.iter().take(MOST_LINES).map(line)
     });
-    page.lines("Breaches", lines);
+    page.lines("Violations", lines);
 }
 
 fn occurrences(page: &mut Page, history: &History) {
     let rows =
         sometimes::in_history(history).into_iter().map(|(what, count)| vec![what.to_string(), count.to_string()]);
-    page.table("What occurred", &["", "times"], rows);
+    page.table("Events", &["", "times"], rows);
 }
 
 /// What happened around the first breach; without one, nothing is listed.
@@ -86,11 +86,11 @@ fn near_breaches(page: &mut Page, trial: &Trial) {
         for asked in &history.asked {
             let (at, words) = answer_words(asked);
             if (from..=until).contains(&at) {
-                lines.push((at, format!("n{} answers client {}: {words}", asked.node, asked.client)));
+                lines.push((at, format!("n{} replies to client {}: {words}", asked.node, asked.client)));
             }
         }
         for heard in history.heard.iter().filter(|heard| (from..=until).contains(&heard.at)) {
-            lines.push((heard.at, format!("client {} hears on n{}: {:?}", heard.client, heard.node, heard.event)));
+            lines.push((heard.at, format!("client {} receives on n{}: {:?}", heard.client, heard.node, heard.event)));
         }
     }
     lines.sort_by_key(|(at, _)| *at);
@@ -108,9 +108,9 @@ pub fn answer_words(asked: &Asked) -> (u64, String) {
     let (at, outcome) = match (&asked.answer, asked.given_up, asked.process) {
         (Some((at, Ok(reply))), ..) => (*at, format!("{reply:?}")),
         (Some((at, Err(error))), ..) => (*at, error.to_string()),
-        (None, Some(at), _) => (at, "given up".to_owned()),
+        (None, Some(at), _) => (at, "cancelled".to_owned()),
         (None, None, Some(_)) => (asked.at, "never answered".to_owned()),
-        (None, None, None) => (asked.at, "nobody was there".to_owned()),
+        (None, None, None) => (asked.at, "the node was not running".to_owned()),
     };
     (at, format!("{} -> {outcome}", asked.ask))
 }
@@ -119,7 +119,7 @@ pub fn answer_words(asked: &Asked) -> (u64, String) {
 pub fn step_words(event: &Event) -> String {
     match event {
         Event::Fault(fault) => fault.to_string(),
-        Event::Ask { client, node, ask } => format!("client {client} asks n{node}: {ask}"),
+        Event::Ask { client, node, ask } => format!("client {client} sends to n{node}: {ask}"),
     }
 }
 
@@ -145,7 +145,7 @@ pub fn growth(title: &str, notes: &[String], series: &[(&str, Vec<(f64, f64)>)])
     for (name, points) in series {
         page.section(name, &charts::growth(points));
     }
-    page.lines("In words", notes.iter().cloned());
+    page.lines("Summary", notes.iter().cloned());
     page.finish()
 }
 
@@ -189,9 +189,7 @@ mod tests {
     #[test]
     fn a_page_names_what_was_broken_and_how_to_see_it_again() {
         let page = html(&trial("n1 differs from n2"), "replay --seed 1", "abc");
-        for part in
-            ["G1", "n1 differs from n2", "00:20.000", "replay --seed 1", "not put to the test", "broken 1 times"]
-        {
+        for part in ["G1", "n1 differs from n2", "00:20.000", "replay --seed 1", "not exercised", "violated 1 times"] {
             assert!(page.contains(part), "{part}");
         }
     }
@@ -263,10 +261,10 @@ mod tests {
         let page = html(&trial, "c", "c");
         for part in [
             "n1 00:00.000 to 00:01.500: died",
-            "did something: crash 1, mend 100<",
-            "met a fault: cut 4646<",
-            "seconds since all agreed",
-            "In all 1 frames (2000 bytes)",
+            "had an effect: crash 1, mend 100<",
+            "affected by a fault: cut 4646<",
+            "seconds since all nodes agreed",
+            "In total: 1 frames (2000 bytes)",
         ] {
             assert!(page.contains(part), "{part}");
         }

@@ -33,7 +33,7 @@ impl Page {
     }
 
     pub(super) fn verdict(&mut self, good: bool) {
-        let (class, words) = if good { ("good", "All promises kept") } else { ("bad", "A promise was broken") };
+        let (class, words) = if good { ("good", "All guarantees held") } else { ("bad", "A guarantee was violated") };
         self.push(format_args!("<p class=\"{class}\"><strong>{words}</strong></p>\n"));
     }
 

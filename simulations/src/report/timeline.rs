@@ -24,7 +24,8 @@ pub(super) fn svg(history: &History) -> String {
     // Writing to a string cannot fail.
     let mut put = |text: String| svg.push_str(&text);
     put(format!(
-        "<rect x=\"{:.1}\" y=\"0\" width=\"{:.1}\" height=\"{bottom:.1}\" fill=\"var(--line)\" opacity=\".4\"><title>calm</title></rect>",
+        "<rect x=\"{:.1}\" y=\"0\" width=\"{:.1}\" height=\"{bottom:.1}\" fill=\"var(--line)\" \
+         opacity=\".4\"><title>no faults</title></rect>",
         x(history.calm_at),
         x(end) - x(history.calm_at)
     ));
@@ -37,7 +38,7 @@ pub(super) fn svg(history: &History) -> String {
             None => "ran to the end",
             Some((_, End::Died)) => "died",
             Some((_, End::Left)) => "left",
-            Some((_, End::Reincarnated)) => "went on under another incarnation",
+            Some((_, End::Reincarnated)) => "continued with a new incarnation",
         };
         put(bar(
             x(process.from),
@@ -55,7 +56,7 @@ pub(super) fn svg(history: &History) -> String {
             lane(node),
             LANE - 8.0,
             "--pause",
-            &format!("n{node} stood still {} to {}", clock(from), clock(until)),
+            &format!("n{node} was paused from {} to {}", clock(from), clock(until)),
         ));
     }
     for (at, fault) in plan.faults().take(MOST_MARKS) {
@@ -114,11 +115,11 @@ fn pauses(history: &History, end: u64) -> Vec<(usize, u64, u64)> {
 
 fn legend(history: &History) -> String {
     let mut legend = String::from("<p class=\"legend\">");
-    for (colour, words) in [("--up", "runs"), ("--pause", "stands still"), ("--fault", "a fault begins or ends")] {
+    for (colour, words) in [("--up", "runs"), ("--pause", "paused"), ("--fault", "a fault begins or ends")] {
         let _ = write!(legend, "<span class=\"key\" style=\"background:var({colour})\"></span>{words}");
     }
     legend.push_str("</p>");
-    for (title, met_by_messages) in [("Faults that did something", false), ("Messages that met a fault", true)] {
+    for (title, met_by_messages) in [("Faults that had an effect", false), ("Messages affected by a fault", true)] {
         let counts = counts(history, |kind| kind.is_met_by_messages() == met_by_messages);
         let _ = write!(legend, "<p class=\"legend\">{title}: {}</p>", escape(&counts));
     }

@@ -5,7 +5,7 @@ use crate::drawing::{Activity, Draft, Workload};
 use crate::plan::Via;
 
 pub(super) const SCENARIO: Scenario =
-    Scenario { name: "big-room", about: "a room of 10,000 members on nodes that come and go", nodes: 4, tell };
+    Scenario { name: "big-room", about: "a room of 10,000 members while nodes join and leave", nodes: 4, tell };
 
 const MEMBERS: u64 = 10_000;
 const BATCH: u64 = 250;

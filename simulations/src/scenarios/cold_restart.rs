@@ -5,7 +5,7 @@ use crate::drawing::{Draft, Workload};
 use crate::plan::Fault;
 
 pub(super) const SCENARIO: Scenario =
-    Scenario { name: "cold-restart", about: "all die at once and start again in some order", nodes: 5, tell };
+    Scenario { name: "cold-restart", about: "all nodes crash at once and restart in random order", nodes: 5, tell };
 
 fn tell(draft: &mut Draft) {
     Workload::of_everything(400).draw(draft);

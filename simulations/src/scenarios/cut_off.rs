@@ -6,8 +6,12 @@ use super::races::race;
 use crate::drawing::{Activity, Draft, Workload};
 use crate::plan::HomeRequires;
 
-pub(super) const SCENARIO: Scenario =
-    Scenario { name: "cut-off", about: "one is cut off while all want the same locks and tickets", nodes: 4, tell };
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "cut-off",
+    about: "one node is partitioned away while all compete for the same locks and counters",
+    nodes: 4,
+    tell,
+};
 
 fn tell(draft: &mut Draft) {
     // What a majority promises holds at all times.

@@ -5,7 +5,7 @@ use crate::drawing::{Draft, Workload};
 use crate::plan::Fault;
 
 pub(super) const SCENARIO: Scenario =
-    Scenario { name: "dead-seed", about: "nodes start again though a seed is dead for ever", nodes: 5, tell };
+    Scenario { name: "dead-seed", about: "nodes restart while a seed is permanently down", nodes: 5, tell };
 
 fn tell(draft: &mut Draft) {
     Workload::of_everything(400).draw(draft);

@@ -7,7 +7,7 @@ use crate::plan::{Fault, Via};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "deadline-race",
-    about: "several give one key a life at the same moment, by clocks that differ",
+    about: "several nodes with skewed clocks set a TTL on one key at the same moment",
     nodes: 5,
     tell,
 };

@@ -6,7 +6,7 @@ use crate::drawing::{Activity, Draft, Workload};
 use crate::plan::Via;
 
 pub(super) const SCENARIO: Scenario =
-    Scenario { name: "first-read", about: "who starts is read from at once", nodes: 4, tell };
+    Scenario { name: "first-read", about: "a starting node is read from immediately", nodes: 4, tell };
 
 /// Who fills a room, and who reads it, one on each node.
 const LOADER: u32 = 900;

@@ -5,7 +5,7 @@ use crate::drawing::{Draft, Workload};
 use crate::plan::Fault;
 
 pub(super) const SCENARIO: Scenario =
-    Scenario { name: "flapping-link", about: "one link breaks and comes back all the time", nodes: 4, tell };
+    Scenario { name: "flapping-link", about: "one link fails and recovers repeatedly", nodes: 4, tell };
 
 fn tell(draft: &mut Draft) {
     Workload::of_everything(400).draw(draft);

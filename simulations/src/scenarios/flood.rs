@@ -6,7 +6,7 @@ use crate::drawing::{Activity, Draft, Workload};
 use crate::plan::{Ask, Fault, Via};
 
 pub(super) const SCENARIO: Scenario =
-    Scenario { name: "flood", about: "more is published than a narrow link can take", nodes: 3, tell };
+    Scenario { name: "flood", about: "more is published than a slow link can carry", nodes: 3, tell };
 
 /// The first of the subscribers and of the publishers, one on each node.
 const SUBSCRIBERS: u32 = 900;

@@ -6,7 +6,7 @@ use crate::drawing::{Activity, Draft, Workload};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "half-broken-host",
-    about: "datagrams or streams of one host are blocked, or it sleeps",
+    about: "UDP or TCP of one host is blocked, or the host is suspended",
     nodes: 4,
     tell,
 };

@@ -8,7 +8,8 @@ use crate::plan::{Fault, HomeRequires};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "heard-late",
-    about: "who was not heard is heard again, by one later than by the others, while all want the same locks and tickets",
+    about: "a one-way partition heals later for one node than for the others, while all compete for the same locks and \
+        counters",
     nodes: 5,
     tell,
 };

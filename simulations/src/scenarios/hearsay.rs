@@ -5,8 +5,12 @@ use super::Scenario;
 use crate::drawing::{Activity, Draft, Workload};
 use crate::plan::{Fault, Via};
 
-pub(super) const SCENARIO: Scenario =
-    Scenario { name: "hearsay", about: "single links break, and much is heard by way of others", nodes: 4, tell };
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "hearsay",
+    about: "individual links fail, so many writes arrive through other nodes",
+    nodes: 4,
+    tell,
+};
 
 /// The first of those that write the same at the same moment, one on each node.
 const RACERS: u32 = 900;

@@ -6,7 +6,7 @@ use crate::plan::{HomeRequires, Via};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "lock-race",
-    about: "all want the same locks, tickets and jobs at the same moment",
+    about: "all nodes compete for the same locks, counters and jobs at the same moment",
     nodes: 5,
     tell,
 };

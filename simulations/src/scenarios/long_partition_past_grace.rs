@@ -6,7 +6,7 @@ use crate::drawing::{Activity, Draft, Workload};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "long-partition-past-grace",
-    about: "a part is given up by the others, and comes back alive",
+    about: "some nodes are partitioned for longer than the grace period, and then return",
     nodes: 5,
     tell,
 };

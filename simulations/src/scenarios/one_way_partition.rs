@@ -3,8 +3,12 @@
 use super::Scenario;
 use crate::drawing::{Draft, Workload};
 
-pub(super) const SCENARIO: Scenario =
-    Scenario { name: "one-way-partition", about: "some are not heard, though they hear the others", nodes: 4, tell };
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "one-way-partition",
+    about: "some nodes can receive from the others, but cannot send to them",
+    nodes: 4,
+    tell,
+};
 
 fn tell(draft: &mut Draft) {
     Workload::of_everything(400).draw(draft);

@@ -6,7 +6,7 @@ use crate::drawing::{Activity, Draft, Workload};
 use crate::plan::Via;
 
 pub(super) const SCENARIO: Scenario =
-    Scenario { name: "parting", about: "nodes leave with much to tell", nodes: 3, tell };
+    Scenario { name: "parting", about: "nodes leave gracefully with many unreplicated writes", nodes: 3, tell };
 
 /// Those who write much, one on each node.
 const WRITERS: u32 = 900;

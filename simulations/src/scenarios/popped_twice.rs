@@ -10,7 +10,8 @@ use crate::plan::{Ask, Fault, HomeRequires, Via};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "popped-twice",
-    about: "a queue's home is not heard while all pop, and then by its next home later than by the others",
+    about: "a queue's home node cannot send while all nodes pop, and then reaches the next home node later than the \
+        others",
     nodes: 5,
     tell,
 };

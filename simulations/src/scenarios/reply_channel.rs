@@ -5,8 +5,12 @@ use super::Scenario;
 use crate::drawing::Draft;
 use crate::plan::{Ask, Fault, Via};
 
-pub(super) const SCENARIO: Scenario =
-    Scenario { name: "reply-channel", about: "subscribe, ask, and a third node answers", nodes: 3, tell };
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "reply-channel",
+    about: "a client subscribes and publishes a request, and a third node replies",
+    nodes: 3,
+    tell,
+};
 
 /// The first of those that take requests, and of those that answer; one of each on each node.
 const WORKERS: u32 = 100;

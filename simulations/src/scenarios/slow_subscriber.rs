@@ -4,8 +4,12 @@ use super::Scenario;
 use crate::drawing::{Activity, Draft, Workload};
 use crate::plan::{Ask, Fault, Via};
 
-pub(super) const SCENARIO: Scenario =
-    Scenario { name: "slow-subscriber", about: "some do not read, and some links are too narrow", nodes: 3, tell };
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "slow-subscriber",
+    about: "some subscribers do not read, and some links are too slow",
+    nodes: 3,
+    tell,
+};
 
 /// The first of the subscribers and of the publishers, one on each node.
 const SUBSCRIBERS: u32 = 900;

@@ -6,7 +6,7 @@ use crate::plan::{Fault, Via};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "snapshot-under-fire",
-    about: "snapshots are loaded while all write and links break",
+    about: "snapshots are loaded while all nodes write and links fail",
     nodes: 4,
     tell,
 };

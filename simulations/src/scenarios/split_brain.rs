@@ -3,8 +3,12 @@
 use super::Scenario;
 use crate::drawing::{Activity, Draft, Workload};
 
-pub(super) const SCENARIO: Scenario =
-    Scenario { name: "split-brain", about: "two parts go on alone and meet again", nodes: 5, tell };
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "split-brain",
+    about: "two sides of a partition run independently and then merge",
+    nodes: 5,
+    tell,
+};
 
 fn tell(draft: &mut Draft) {
     let mix =

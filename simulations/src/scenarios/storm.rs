@@ -4,8 +4,12 @@ use super::Scenario;
 use crate::drawing::{Draft, Weather, Workload};
 use crate::plan::{HomeRequires, Via};
 
-pub(super) const SCENARIO: Scenario =
-    Scenario { name: "storm", about: "each seed draws its own mix of faults, clients and settings", nodes: 5, tell };
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "storm",
+    about: "each seed generates a random mix of faults, clients and settings",
+    nodes: 5,
+    tell,
+};
 
 fn tell(draft: &mut Draft) {
     let dice = &mut draft.dice;

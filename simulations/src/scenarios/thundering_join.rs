@@ -6,7 +6,7 @@ use crate::drawing::{Draft, Workload};
 use crate::plan::{Fault, Via};
 
 pub(super) const SCENARIO: Scenario =
-    Scenario { name: "thundering-join", about: "all but one start at the same moment", nodes: 8, tell };
+    Scenario { name: "thundering-join", about: "all nodes but one start at the same moment", nodes: 8, tell };
 
 /// The first of those that want what was given, one on each node.
 const RACERS: u32 = 900;

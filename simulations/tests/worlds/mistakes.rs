@@ -41,11 +41,11 @@ fn is_told_here(mistake: impl FnOnce(), words: &str) {
 #[test]
 fn a_world_that_cannot_be_is_refused_where_it_is_chosen() {
     let choose = || Simulation::new(1);
-    is_told_here(|| drop(choose().nodes(0)), "a world has one machine or more");
-    is_told_here(|| drop(Simulation::of([""; 0])), "a world has one machine or more");
-    is_told_here(|| drop(Simulation::of(["a", "b", "a"])), "there are two machines \"a\"");
-    is_told_here(|| drop(choose().latency(20 * MS..MS)), "a message cannot take 20ms at least and 1ms at most");
-    is_told_here(|| drop(choose().tick(MS / 2)), "a step takes 1 ms or more, not 500µs");
+    is_told_here(|| drop(choose().nodes(0)), "a world needs at least one machine");
+    is_told_here(|| drop(Simulation::of([""; 0])), "a world needs at least one machine");
+    is_told_here(|| drop(Simulation::of(["a", "b", "a"])), "duplicate machine name \"a\"");
+    is_told_here(|| drop(choose().latency(20 * MS..MS)), "the minimum latency 20ms exceeds the maximum 1ms");
+    is_told_here(|| drop(choose().tick(MS / 2)), "a tick must be at least 1 ms, not 500µs");
 }
 
 /// Mistakes in a story are reported at the story's own line, with the names that exist.
@@ -68,13 +68,16 @@ fn what_a_story_asks_for_in_vain_is_told_where_it_asks() {
         (|world| assert_eq!(world.state_of("n0", "n9"), None), nobody),
         (|world| assert!(world.is_ready("n9")), nobody),
         (|world| world.on("n9", async |presence| drop(presence.get("key").await)), nobody),
-        (|world| world.read("n1", async |presence| drop(presence.get("key").await)), "n1 does not run"),
-        (|world| drop(world.node("n1")), "n1 does not run"),
-        (|world| world.crash("n1"), "n1 does not run"),
-        (|world| world.cut("n0", "n0"), "a machine cannot be cut from itself"),
-        (|world| world.slow_link("n0", "n1", 9 * MS..MS), "a message cannot take 9ms at least and 1ms at most"),
-        (|world| world.lose("n0", "n1", 101), "101 of a hundred are too many"),
-        (|world| assert!(world.until("it snows", MS, |_| false) < MS), "not within 1ms: it snows"),
+        (|world| world.read("n1", async |presence| drop(presence.get("key").await)), "n1 is not running"),
+        (|world| drop(world.node("n1")), "n1 is not running"),
+        (|world| world.crash("n1"), "n1 is not running"),
+        (|world| world.cut("n0", "n0"), "a machine cannot be cut off from itself"),
+        (|world| world.slow_link("n0", "n1", 9 * MS..MS), "the minimum latency 9ms exceeds the maximum 1ms"),
+        (|world| world.lose("n0", "n1", 101), "a percentage must be at most 100, not 101"),
+        (
+            |world| assert!(world.until("it snows", MS, |_| false) < MS),
+            "timed out after 1ms waiting for the condition: it snows",
+        ),
     ];
     Simulation::new(1).run(|world| {
         for (mistake, words) in mistakes {

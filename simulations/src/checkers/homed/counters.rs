@@ -27,7 +27,7 @@ pub(super) fn judge(excuses: &Excuses, key: &Key, verdict: &mut Verdict) {
     let counts: Vec<&Asked> =
         asks.iter().filter(|(asked, command)| steps(asked, command).is_some()).map(|(asked, _)| *asked).collect();
     let answered = counts.iter().filter_map(|asked| Some((sum(asked)?, *asked)));
-    all_differ(|one, other| excuses.must_differ(one, other), key.name, answered, "one sum", verdict);
+    all_differ(|one, other| excuses.must_differ(one, other), key.name, answered, "the same sum", verdict);
     growth(excuses, key, &counts, verdict);
     let reads = asks.iter().filter(|(_, command)| matches!(command, Command::Get { .. }));
     for (read, _) in reads {
@@ -55,7 +55,7 @@ fn shown(excuses: &Excuses, counts: &[&Asked], read: &Asked, verdict: &mut Verdi
     for count in [own, any].into_iter().flatten().filter(|count| sum(count).is_some()) {
         let expected = sum(count);
         verdict.judge(shown >= expected, *at, || {
-            format!("{} sees less than {expected:?}, which had been answered before: to {}", told(read), told(count))
+            format!("{} sees less than {expected:?}, which had already been returned to {}", told(read), told(count))
         });
     }
 }
@@ -73,7 +73,7 @@ fn growth(excuses: &Excuses, key: &Key, counts: &[&Asked], verdict: &mut Verdict
             let least = sum(former).unwrap_or_default() + step(later);
             verdict.judge(after >= least, span(later).1, || {
                 format!(
-                    "{:?} has to be at least {least} after {}, and was not to {}",
+                    "{:?} must be at least {least} after {}, but a lower value was returned to {}",
                     key.name,
                     told(former),
                     told(later)

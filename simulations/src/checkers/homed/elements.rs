@@ -48,7 +48,7 @@ pub(super) fn judge(excuses: &Excuses, key: &Key, verdict: &mut Verdict) {
         asks.iter().filter_map(|(asked, _)| Some((popped(asked, key)?, *asked))).collect();
     for (element, asked) in &popped {
         verdict.judge(pushed.contains_key(element), span(asked).1, || {
-            format!("{element:?} was never pushed to {key:?}, and popped by {}", told(asked))
+            format!("{element:?} was never pushed to {key:?}, but was popped by {}", told(asked))
         });
     }
     let is_unique = |element: &Bytes| pushed.get(element).is_some_and(|pushes| pushes.len() == 1);
@@ -62,7 +62,7 @@ pub(super) fn judge(excuses: &Excuses, key: &Key, verdict: &mut Verdict) {
             || returned.iter().any(|pop| pop.at <= span(other).1 && !excuses.must_differ_at_once(one, pop));
         excuses.must_differ_at_once(one, other) || excuses.must_differ(one, other) && !comes_back()
     };
-    all_differ(must_differ, key, unique, "one element", verdict);
+    all_differ(must_differ, key, unique, "the same element", verdict);
     let queue = Queue { excuses, key, asks, pushed, popped };
     lines(&queue, verdict);
     served(&queue, verdict);
@@ -114,7 +114,7 @@ fn judge_rest(Queue { excuses, key, asks, pushed, popped }: &Queue, verdict: &mu
             is_quiet || history.plan.settings.home_requires == HomeRequires::Majority && is_author_alive(asked);
         if had_to_stay_away {
             verdict.judge(!left.contains(element), last.at, || {
-                format!("{element:?} is still in {key:?} and was popped by {}", told(asked))
+                format!("{element:?} is still in {key:?} although it was popped by {}", told(asked))
             });
         }
     }
@@ -130,9 +130,11 @@ fn judge_rest(Queue { excuses, key, asks, pushed, popped }: &Queue, verdict: &mu
     // Each pop with an unknown outcome accounts for at most one element.
     let unknown = asks.iter().filter(|(asked, command)| is_unknown_pop(excuses, asked, command)).count();
     verdict.judge(missing.len() <= unknown, last.at, || {
-        let lines: Vec<String> = missing.iter().map(|(element, push)| format!("{element:?} by {}", told(push))).collect();
+        let lines: Vec<String> =
+            missing.iter().map(|(element, push)| format!("{element:?} by {}", told(push))).collect();
         format!(
-            "{} elements were pushed to {key:?} that nobody popped and that are not there, though only {unknown} pops may have taken one unheard: {}",
+            "{} elements that were pushed to {key:?} were neither popped nor left in the list, although only {unknown} \
+             pops with an unknown outcome may have taken one: {}",
             missing.len(),
             lines.join("; ")
         )
@@ -188,7 +190,7 @@ fn served(Queue { excuses, key, asks, pushed, popped }: &Queue, verdict: &mut Ve
         let waiter = asks.iter().find(|(asked, command)| is_blocking(command) && waits(asked));
         verdict.judge(waiter.is_none(), until, || {
             let waiter = waiter.map(|(asked, _)| told(asked)).unwrap_or_default();
-            format!("{element:?} stands in {key:?} since {at} ms, and beside it waits {waiter}")
+            format!("{element:?} has been in {key:?} since {at} ms, while a blocking pop is still waiting: {waiter}")
         });
     }
 }
@@ -209,7 +211,7 @@ fn lines(Queue { excuses, key, asks, .. }: &Queue, verdict: &mut Verdict) {
             let is_longer = is_before && began(passed).plus(CLEARLY_MS as i64).is_before(began(served));
             if is_longer && excuses.is_quiet(passed.at, *at) {
                 verdict.breach(*at, || {
-                    format!("an element of {key:?} went to {}, and not to {}", told(served), told(passed))
+                    format!("an element of {key:?} went to {} instead of {}", told(served), told(passed))
                 });
             }
         }

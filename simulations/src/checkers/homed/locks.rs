@@ -108,7 +108,7 @@ impl Locks<'_> {
         let are_both_alive = self.lasts(one, to) && self.lasts(other, to);
         let is_double = !is_the_same && are_both_alive && !self.may_have_ended(begin, to);
         verdict.judge(!is_double || !self.excuses.must_differ(one.asked, other.asked), to, || {
-            format!("two won {:?}: {}, and {}", self.key.name, told(one.asked), told(other.asked))
+            format!("two clients acquired {:?}: {}, and {}", self.key.name, told(one.asked), told(other.asked))
         });
     }
 
@@ -121,7 +121,7 @@ impl Locks<'_> {
             return;
         }
         verdict.judge(*reply == Reply::Bulk(holder.value.clone()), *at, || {
-            format!("{} does not see what {} had won", told(read), told(holder.asked))
+            format!("{} does not see the lock acquired by {}", told(read), told(holder.asked))
         });
     }
 
@@ -138,7 +138,7 @@ impl Locks<'_> {
         for (node, seen) in last.running() {
             let Some(shown) = seen.keys.get(&text) else { continue };
             verdict.judge(*shown == Shown::Value(holder.value.clone()), last.at, || {
-                format!("at the end n{node} shows {shown:?} under {text}, which {} had won", told(holder.asked))
+                format!("at the end n{node} shows {shown:?} under {text}, which was acquired by {}", told(holder.asked))
             });
         }
     }

@@ -51,7 +51,7 @@ enum Question<'a> {
 
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
-    let mut verdict = Verdict::of("G6", "the answer of a key's home is given once");
+    let mut verdict = Verdict::of("G6", "the result of an atomic command is returned only once");
     let excuses = Excuses::of(history);
     let mut keys: BTreeMap<Bytes, Vec<(&Asked, Question)>> = BTreeMap::new();
     for asked in history.asked.iter().filter(|asked| asked.process.is_some()) {
@@ -135,10 +135,7 @@ fn done(asked: &Asked) -> Done {
 }
 
 fn told(asked: &Asked) -> String {
-    format!(
-        "client {} on n{} (`{}` at {} ms, answered {:?})",
-        asked.client, asked.node, asked.ask, asked.at, asked.answer
-    )
+    format!("client {} on n{} (`{}` at {} ms, reply {:?})", asked.client, asked.node, asked.ask, asked.at, asked.answer)
 }
 
 /// Checks that no two results are equal where they must differ.
@@ -155,7 +152,7 @@ fn all_differ<'a, T: Ord + std::fmt::Debug>(
         let twin = same.iter().find(|other| must_differ(other, asked));
         verdict.judge(twin.is_none(), span(asked).1, || {
             format!(
-                "{what} of {key:?} twice: to {}, and to {}",
+                "{what} of {key:?} was returned twice: to {}, and to {}",
                 twin.map_or_else(String::new, |twin| told(twin)),
                 told(asked)
             )

@@ -14,17 +14,21 @@ fn homes_answer_once() {
         };
         rejects(
             check,
-            "one sum",
+            "the same sum",
             with(|history| {
                 let counts =
                     history.asked.iter_mut().filter(|asked| matches!(&asked.ask, Ask::Command { via: Via::Homed, .. }));
                 counts.for_each(|asked| asked.answer.as_mut().unwrap().1 = Ok(Reply::Integer(1)));
             }),
         );
-        rejects(check, "one former value", with(|history| answer(history, "GETSET swap s3", Reply::Bulk("s0".into()))));
         rejects(
             check,
-            "two won",
+            "the same previous value",
+            with(|history| answer(history, "GETSET swap s3", Reply::Bulk("s0".into()))),
+        );
+        rejects(
+            check,
+            "two clients acquired",
             with(|history| {
                 let locks = history
                     .asked
@@ -35,7 +39,7 @@ fn homes_answer_once() {
         );
         rejects(
             check,
-            "one element",
+            "the same element",
             with(|history| {
                 answer(history, "BLPOP queue more 1", Reply::Array(vec!["queue".into(), "e0".into()].into()));
             }),
@@ -43,7 +47,7 @@ fn homes_answer_once() {
     }
     rejects(check, "was never pushed", |history| answer(history, "LPOP queue", Reply::Bulk("e9".into())));
     rejects(check, "sees less than", |history| answer(history, "GET tickets", Reply::Bulk("1".into())));
-    rejects(check, "that nobody popped", |history| {
+    rejects(check, "neither popped nor left", |history| {
         shown_in_the_end(history, "queue", |shown| *shown = Shown::List(vec!["e3".into()]));
     });
     rejects(check, "is still in", |history| {
@@ -55,7 +59,7 @@ fn homes_answer_once() {
 #[test]
 fn homes_answer_once_while_nodes_come_and_go_and_who_was_answered_lives() {
     let twice = |history: &mut History| answer(history, "INCRBY spanning 3", Reply::Integer(2));
-    rejects(homed::check, "one sum", twice);
+    rejects(homed::check, "the same sum", twice);
     let excuses: [fn(&mut History); 4] = [
         |history| history.processes[0].until = Some((26_200, End::Died)),
         |history| {
@@ -93,7 +97,7 @@ fn what_a_pop_took_is_unknown_when_its_process_dies_around_its_giving_up() {
         let process = pop.process;
         let of_it = history.processes.iter_mut().filter(|one| Some(one.origin) == process);
         of_it.for_each(|one| one.until = died.map(|at| (at, End::Died)));
-        homed::check(&history).broken.iter().any(|breach| breach.words.contains("that nobody popped"))
+        homed::check(&history).broken.iter().any(|breach| breach.words.contains("neither popped nor left"))
     };
     let deaths = [(None, false), (None, true), (Some(14_500), false), (Some(19_000), false)];
     assert_eq!(deaths.map(lost), [true, true, false, true]);
@@ -156,7 +160,7 @@ fn an_answer_that_all_had_is_not_given_again_whatever_parted_them_afterwards() {
         disturb(history, 12_150);
         answer(history, "GETSET swap s3", Reply::Bulk("s0".into()));
     };
-    rejects(homed::check, "one former value", again);
+    rejects(homed::check, "the same previous value", again);
     // The partition began before all nodes had the result.
     let mut history = truth();
     again(&mut history);
@@ -214,14 +218,14 @@ fn a_lock_is_its_winner_s_until_something_ends_it() {
             |asked: &&mut Asked| matches!(&asked.ask, Ask::Command { words, .. } if words.starts_with("SET lock"));
         history.asked.iter_mut().filter(is_lock).for_each(|asked| asked.answer.as_mut().unwrap().1 = Ok(Reply::Ok));
     };
-    rejects(check, "two won", all_win);
+    rejects(check, "two clients acquired", all_win);
     let mut history = truth();
     all_win(&mut history);
     asked(&mut history, "DEL lock").at = 12_250;
     (asked(&mut history, "DEL lock")).answer = Some((13_500, Ok(Reply::Integer(1))));
     assert!(check(&history).is_kept(), "it may have been opened in between");
     for other in [Reply::Nil, Reply::Bulk("other".into())] {
-        rejects(check, "does not see what", |history| answer(history, "GET lock", other));
+        rejects(check, "does not see the lock", |history| answer(history, "GET lock", other));
     }
     rejects(check, "at the end n0 shows", |history| {
         shown_in_the_end(history, "lock", |shown| *shown = Shown::Value("other".into()));
@@ -237,7 +241,7 @@ fn no_two_replace_the_same_value() {
             exchange.answer.as_mut().unwrap().1 = Ok(Reply::Bulk("x0".into()));
         }
     };
-    rejects(homed::check, "one former value", told_yes(3));
+    rejects(homed::check, "the same previous value", told_yes(3));
 }
 
 /// Elements pushed by a session do not count as lost after it ends.
@@ -258,7 +262,7 @@ fn what_a_session_pushed_is_lost_when_it_has_ended() {
             ends.map(|later: i64| Asked::of_nobody(client, node, &Ask::EndSession, at.saturating_add_signed(later)));
         history.asked.extend(end);
         let verdict = homed::check(&history);
-        let words = verdict.broken.iter().any(|breach| breach.words.contains("that nobody popped"));
+        let words = verdict.broken.iter().any(|breach| breach.words.contains("neither popped nor left"));
         assert_eq!(words, is_lost, "{via:?} {ends:?}: {verdict:?}");
     }
 }
@@ -271,7 +275,7 @@ fn no_more_is_lost_than_pops_may_have_taken_unheard() {
         for (words, error) in ["BLPOP queue more 1", "LPOP queue"].into_iter().zip(errors) {
             asked(&mut history, words).answer.as_mut().unwrap().1 = Err(error);
         }
-        homed::check(&history).broken.iter().any(|breach| breach.words.contains("that nobody popped"))
+        homed::check(&history).broken.iter().any(|breach| breach.words.contains("neither popped nor left"))
     };
     assert!(lost([OutcomeUnknown, OutcomeUnknown]), "three are missing");
     assert!(lost([OutcomeUnknown, Closed]));
@@ -318,7 +322,7 @@ fn an_answer_is_given_again_by_who_started_alone_and_not_by_who_joined() {
 
 #[test]
 fn nobody_waits_beside_an_element_while_all_is_quiet() {
-    rejects(homed::check, "and beside it waits", |history| {
+    rejects(homed::check, "is still waiting", |history| {
         asked(history, "BLPOP beside 9").answer = Some((22_000, Ok(Reply::Nil)));
     });
 }
@@ -340,7 +344,7 @@ fn somebody_may_wait_beside_an_element_while_no_majority_runs() {
             }
         }
         let verdict = homed::check(&history);
-        let waits = verdict.broken.iter().any(|breach| breach.words.contains("and beside it waits"));
+        let waits = verdict.broken.iter().any(|breach| breach.words.contains("is still waiting"));
         assert_eq!(!waits, is_kept, "{requires:?} {dead:?}: {verdict:?}");
     }
 }
@@ -368,7 +372,7 @@ fn what_two_homes_counted_is_no_breach_where_one_went_down_between_two_looks() {
 #[test]
 fn homes_count_once_and_serve_in_turn() {
     rejects(homed::check, "grew by more than", counted_too_much);
-    rejects(homed::check, "has to be at least", |history| {
+    rejects(homed::check, "must be at least", |history| {
         answer(history, "INCRBY spanning 3", Reply::Integer(0));
     });
     rejects(homed::check, "sees less than", |history| {
@@ -377,7 +381,7 @@ fn homes_count_once_and_serve_in_turn() {
         reads.last().unwrap().answer.as_mut().unwrap().1 = Ok(Reply::Bulk("3".into()));
         disturb(history, 12_150);
     });
-    rejects(homed::check, "and not to client 7", |history| {
+    rejects(homed::check, "instead of client 7", |history| {
         let served = asked(history, "BLPOP line 9").answer.replace((26_200, Ok(Reply::Nil)));
         asked(history, "BLPOP line 8").answer = served;
     });
@@ -391,7 +395,7 @@ fn an_element_comes_back_only_for_somebody_who_did_not_get_it() {
         asked(history, "LPOP queue").answer = Some((11_600, Ok(Reply::Bulk("e0".into()))));
         answer(history, "BLPOP queue more 1", Reply::Array(vec!["queue".into(), "e0".into()].into()));
     };
-    rejects(homed::check, "one element", again);
+    rejects(homed::check, "the same element", again);
     // A third client popped it on the other side of the partition, and cancelled.
     let mut history = truth();
     again(&mut history);
@@ -399,13 +403,13 @@ fn an_element_comes_back_only_for_somebody_who_did_not_get_it() {
     (third.client, third.answer, third.given_up) = (12, None, Some(11_700));
     history.asked.push(third);
     let verdict = homed::check(&history);
-    assert!(!verdict.broken.iter().any(|breach| breach.words.contains("one element")), "{verdict:?}");
+    assert!(!verdict.broken.iter().any(|breach| breach.words.contains("the same element")), "{verdict:?}");
 }
 
 #[test]
 fn a_value_that_two_homes_may_have_written_is_replaced_by_each() {
     let twice = |history: &mut History| answer(history, "GETSET swap s3", Reply::Bulk("s0".into()));
-    rejects(homed::check, "one former value", twice);
+    rejects(homed::check, "the same previous value", twice);
     let mut history = truth();
     twice(&mut history);
     let written = asked(&mut history, "GETSET swap s0").at;

@@ -110,7 +110,7 @@ fn who_asks_in_a_whole_cluster_is_answered() {
 #[test]
 fn what_others_had_to_have_they_had_when_it_was_answered() {
     for (words, had_by) in [("SADD set of-most", 1), ("SADD set of-all", 2), ("SADD calm:set peer.0", 1)] {
-        rejects(acknowledged::check, "had to have by then", |history| {
+        rejects(acknowledged::check, "had to have it by then", |history| {
             let asked = asked(history, words);
             assert!(asked.had_by >= Some(asked.holders));
             asked.had_by = Some(had_by);
@@ -125,7 +125,7 @@ fn what_others_had_to_have_they_had_when_it_was_answered() {
     let other = history.processes.iter_mut().find(|process| Some(process.origin) != author && process.until.is_none());
     other.unwrap().until = Some((at + 5, End::Died));
     let verdict = acknowledged::check(&history);
-    assert!(!verdict.broken.iter().any(|breach| breach.words.contains("had to have by then")), "{verdict:?}");
+    assert!(!verdict.broken.iter().any(|breach| breach.words.contains("had to have it by then")), "{verdict:?}");
 }
 
 #[test]
@@ -162,13 +162,13 @@ fn who_leaves_is_gone_at_once_and_what_it_had_answered_is_not() {
     };
     for state in [MemberState::Up, MemberState::Down] {
         let kept = with(&|seen| seen.members.extend([(leaver, state)]));
-        assert!(kept.broken.iter().any(|breach| breach.words.contains("still has")), "{kept:?}");
+        assert!(kept.broken.iter().any(|breach| breach.words.contains("still lists")), "{kept:?}");
     }
     let lost = with(&|seen| {
         seen.vector.remove(&leaver);
         seen.forgotten.remove(&leaver);
     });
-    assert!(lost.broken.iter().any(|breach| breach.words.contains("had answered for 1")), "{lost:?}");
+    assert!(lost.broken.iter().any(|breach| breach.words.contains("had acknowledged 1")), "{lost:?}");
     // A leaving node waits for the home node of an unanswered pop, even if that node died during the request and the
     // next home node has replied.
     let nothing = Some((14_500, Ok(Reply::Nil)));

@@ -6,20 +6,20 @@ use super::*;
 fn messages_come_once_in_order_and_none_is_lost_uncounted() {
     rejects(topics::check, "published later", |history| history.heard.swap(1, 3));
     rejects(topics::check, "2 times", |history| history.heard.insert(2, history.heard[1].clone()));
-    rejects(topics::check, "nobody has published there", |history| {
+    rejects(topics::check, "was never published there", |history| {
         let Event::Message { payload, .. } = &mut history.heard[0].event else { panic!("the first is no gap") };
         *payload = "other".into();
     });
-    rejects(topics::check, "nobody has published there", |history| history.heard[0].at = 1_000);
-    rejects(topics::check, "nobody has published there", |history| history.heard[0].topic = "olds".to_owned());
+    rejects(topics::check, "was never published there", |history| history.heard[0].at = 1_000);
+    rejects(topics::check, "was never published there", |history| history.heard[0].topic = "olds".to_owned());
     rejects(topics::check, "missed `PUBLISH news m2`", |history| drop(history.heard.remove(2)));
     rejects(topics::check, "missed `PUBLISH news late`", |history| history.heard.clear());
 }
 
 #[test]
 fn who_hears_a_message_finds_what_was_written_before_it() {
-    rejects(found::check, "and finds 0 of them", |history| history.heard[3].saw.clear());
-    rejects(found::check, "hears b\"m4\"", |history| {
+    rejects(found::check, "but sees only 0 of them", |history| history.heard[3].saw.clear());
+    rejects(found::check, "received b\"m4\"", |history| {
         let author = history.heard[4].process;
         let publisher = history.heard[4].saw.keys().copied().find(|origin| *origin != author).unwrap();
         for heard in &mut history.heard {
@@ -274,12 +274,14 @@ fn what_a_client_wanted_to_read_while_its_process_stood_still_until_it_died_is_n
 #[test]
 fn who_follows_a_key_or_a_topic_knows_what_is_there() {
     let check = watchers::check;
-    rejects(check, "is there", |history| history.copied[0].known = Shown::Missing);
-    rejects(check, "is there", |history| shown_in_the_end(history, "set", |shown| *shown = Shown::Missing));
-    rejects(check, "what does not fit", |history| history.copied[0].misfit = Some((9_000, "a change".to_owned())));
+    rejects(check, "but the node shows", |history| history.copied[0].known = Shown::Missing);
+    rejects(check, "but the node shows", |history| shown_in_the_end(history, "set", |shown| *shown = Shown::Missing));
+    rejects(check, "an inconsistent change", |history| history.copied[0].misfit = Some((9_000, "a change".to_owned())));
     let key = "headcount:presence:room";
-    rejects(check, "tracked are", |history| shown_in_the_end(history, key, |shown| *shown = Shown::Missing));
-    rejects(check, "tracked are", |history| {
+    rejects(check, "the tracked sessions are", |history| {
+        shown_in_the_end(history, key, |shown| *shown = Shown::Missing)
+    });
+    rejects(check, "the tracked sessions are", |history| {
         let is_untrack = |asked: &Asked| asked.ask == Ask::Untrack;
         history.asked.retain(|asked| !is_untrack(asked));
     });
@@ -291,11 +293,11 @@ fn a_pattern_brings_the_messages_of_its_topics_and_says_so() {
     fn by_pattern(history: &mut History) -> &mut crate::history::Heard {
         history.heard.iter_mut().find(|heard| heard.is_pattern).unwrap()
     }
-    rejects(topics::check, "as one of", |history| {
+    rejects(topics::check, "as a match for", |history| {
         let Event::Message { pattern, .. } = &mut by_pattern(history).event else { panic!("it is no gap") };
         *pattern = None;
     });
-    rejects(topics::check, "nobody has published there", |history| {
+    rejects(topics::check, "was never published there", |history| {
         let Event::Message { topic, .. } = &mut by_pattern(history).event else { panic!("it is no gap") };
         *topic = "news".into();
     });

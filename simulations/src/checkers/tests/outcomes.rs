@@ -12,48 +12,52 @@ fn what_is_left_in_the_end_has_a_witness() {
             }
         }
     };
-    rejects(check, "which nothing took away", |history| {
+    rejects(check, "no removal had seen it", |history| {
         shown_in_the_end(history, "set", with_set(|members| members.retain(|member| member != "c")));
     });
-    rejects(check, "had seen it took away", |history| {
+    rejects(check, "deleted by a removal that had seen it", |history| {
         shown_in_the_end(history, "set", with_set(|members| members.insert(0, "a".into())));
     });
-    rejects(check, "which nobody wrote", |history| {
+    rejects(check, "was never written", |history| {
         shown_in_the_end(history, "set", with_set(|members| members.push("zz".into())));
     });
-    rejects(check, "may be", |history| shown_in_the_end(history, "sum", |shown| *shown = Shown::Value("8".into())));
-    rejects(check, "may be", |history| shown_in_the_end(history, "text", |shown| *shown = Shown::Value("x".into())));
+    rejects(check, "may only be", |history| {
+        shown_in_the_end(history, "sum", |shown| *shown = Shown::Value("8".into()))
+    });
+    rejects(check, "may only be", |history| {
+        shown_in_the_end(history, "text", |shown| *shown = Shown::Value("x".into()))
+    });
     rejects(check, "is missing", |history| shown_in_the_end(history, "text", |shown| *shown = Shown::Missing));
-    rejects(check, "nothing is to be there", |history| {
+    rejects(check, "should not exist", |history| {
         shown_in_the_end(history, "hash", |shown| {
             *shown = Shown::Hash(vec![("f".into(), "5".into()), ("g".into(), "3".into())]);
         });
     });
     let list =
         |elements: [&'static str; 4]| move |shown: &mut Shown| *shown = Shown::List(elements.map(Bytes::from).to_vec());
-    rejects(check, "at the wrong side", |history| shown_in_the_end(history, "list", list(["p", "q", "r", "o"])));
-    rejects(check, "not together", |history| shown_in_the_end(history, "list", list(["o", "q", "p", "r"])));
-    rejects(check, "only, and shows", |history| {
+    rejects(check, "on the wrong side", |history| shown_in_the_end(history, "list", list(["p", "q", "r", "o"])));
+    rejects(check, "not adjacent", |history| shown_in_the_end(history, "list", list(["o", "q", "p", "r"])));
+    rejects(check, "is only used as", |history| {
         shown_in_the_end(history, "list", |shown| *shown = Shown::Set(Vec::new()));
     });
 }
 
 #[test]
 fn an_order_on_one_redis_explains_what_is_left() {
-    rejects(witness::check, "no order on one Redis", |history| {
+    rejects(witness::check, "no serial order on a single Redis", |history| {
         shown_in_the_end(history, "sum", |shown| *shown = Shown::Value("4".into()));
     });
-    rejects(witness::check, "no order on one Redis", |history| {
+    rejects(witness::check, "no serial order on a single Redis", |history| {
         shown_in_the_end(history, "list", |shown| *shown = Shown::List(["r", "o", "p", "q"].map(Bytes::from).to_vec()));
     });
-    rejects(witness::check, "no order on one Redis", |history| {
+    rejects(witness::check, "no serial order on a single Redis", |history| {
         shown_in_the_end(history, "hash", |shown| *shown = Shown::Hash(vec![("f".into(), "4".into())]));
     });
 }
 
 #[test]
 fn a_removal_takes_only_what_it_had_seen() {
-    rejects(witness::check, "which nothing took away", |history| {
+    rejects(witness::check, "no removal had seen it", |history| {
         // If the removal had not seen the addition, the member would have remained.
         let removal = asked(history, "SREM set b");
         removal.saw.values_mut().for_each(|seq| *seq = 0);
@@ -90,15 +94,15 @@ fn what_was_written_while_a_snapshot_was_loaded_has_a_witness_too() {
             }
         }
     };
-    rejects(witness::check, "which nothing took away", |history| {
+    rejects(witness::check, "no removal had seen it", |history| {
         asked(history, "SADD set z").loading = true;
         shown_in_the_end(history, "set", without("c"));
     });
-    rejects(witness::check, "may be", |history| {
+    rejects(witness::check, "may only be", |history| {
         asked(history, "INCRBY sum 4").loading = true;
         shown_in_the_end(history, "sum", |shown| *shown = Shown::Value("8".into()));
     });
-    rejects(witness::check, "had seen it took away", |history| {
+    rejects(witness::check, "deleted by a removal that had seen it", |history| {
         asked(history, "SREM set a").loading = true;
         shown_in_the_end(history, "set", |shown| {
             if let Shown::Set(members) = shown {
@@ -172,7 +176,7 @@ fn what_the_dead_did_stays_seen_when_they_are_forgotten() {
     let mut lie = history;
     last(&mut lie, 1).forgotten.remove(&dead);
     let verdict = streams::check(&lie);
-    assert!(verdict.broken.iter().any(|breach| breach.words.contains("now knows it up to None")), "{verdict:?}");
+    assert!(verdict.broken.iter().any(|breach| breach.words.contains("now has it up to None")), "{verdict:?}");
 }
 
 /// A node's deletion also covers its own increments that it had seen deleted, on nodes that the first deletion has not
@@ -201,7 +205,7 @@ fn an_answer_follows_from_a_deletion_that_overtook_another() {
 #[test]
 fn of_several_types_the_last_is_left() {
     for wrong in [Shown::Missing, Shown::Value("v".into()), Shown::Hash(vec![("f".into(), "1".into())])] {
-        rejects(mixed::check, "is left by the last who wrote", |history| {
+        rejects(mixed::check, "is what the last writer left", |history| {
             shown_in_the_end(history, "mixed", |shown| *shown = wrong.clone());
         });
     }
@@ -238,5 +242,8 @@ fn what_came_last_of_several_types_had_seen_all_before_it() {
     // Had it seen the first too, nothing would be left.
     asked(&mut history, "DEL set").saw.insert(first.process.unwrap(), first.wrote.unwrap().1);
     let verdict = mixed::check(&history);
-    assert!(verdict.broken.iter().any(|breach| breach.words.contains("Missing is left by the last")), "{verdict:?}");
+    assert!(
+        verdict.broken.iter().any(|breach| breach.words.contains("Missing is what the last writer left")),
+        "{verdict:?}"
+    );
 }

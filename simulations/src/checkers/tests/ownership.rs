@@ -4,11 +4,11 @@ use super::*;
 
 #[test]
 fn rows_of_the_dead_are_not_to_be_seen() {
-    rejects(orphans::check, "for Up", |history| {
+    rejects(orphans::check, "has considered none of its owners", |history| {
         let late = history.samples.iter_mut().filter(|sample| sample.at > 31_000 && sample.at < 34_000);
         late.for_each(|sample| add(seen(sample, 0), "own", "mortal"));
     });
-    rejects(orphans::check, "for Up, which ended at", |history| {
+    rejects(orphans::check, "Up, although it ended at", |history| {
         let dead = history.processes[2].origin;
         let late = history.samples.iter_mut().filter(|sample| sample.at > 26_000 && sample.at < 38_000);
         late.for_each(|sample| {
@@ -27,12 +27,12 @@ fn rows_of_the_dead_are_not_to_be_seen() {
 fn rows_of_the_living_are_to_be_seen() {
     let forget = |seen: &mut Seen| set(seen, "own").retain(|member| member != "alive");
     rejects(false_death::check, "alive", |history| forget(last(history, 0)));
-    rejects(false_death::check, "holds the owner for Up", |history| {
+    rejects(false_death::check, "considers the owner Up", |history| {
         // This also holds for an owner that dies later.
         let before = history.samples.iter_mut().filter(|sample| sample.at > 12_000 && sample.at < 20_000);
         before.for_each(|sample| set(seen(sample, 0), "own").retain(|member| member != "mortal"));
     });
-    rejects(false_death::check, "holds the owner for Up", |history| {
+    rejects(false_death::check, "considers the owner Up", |history| {
         let while_another_was_dead =
             history.samples.iter_mut().filter(|sample| sample.at > 29_000 && sample.at < 33_500);
         while_another_was_dead.for_each(|sample| {

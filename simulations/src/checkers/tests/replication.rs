@@ -8,16 +8,16 @@ fn nodes_that_differ_or_are_not_together_have_not_converged() {
     rejects(convergence::check, "have differed for", |history| {
         calm(history, 1, 20_000).for_each(|seen| seen.digest ^= 1);
     });
-    rejects(convergence::check, "still not together", |history| {
+    rejects(convergence::check, "still not fully connected", |history| {
         calm(history, 1, 0).for_each(|seen| seen.linked.clear());
     });
-    rejects(convergence::check, "still not together", |history| {
+    rejects(convergence::check, "still not fully connected", |history| {
         calm(history, 0, 0).for_each(|seen| seen.members.values_mut().for_each(|state| *state = MemberState::Down));
     });
-    rejects(convergence::check, "still not together", |history| {
+    rejects(convergence::check, "still not fully connected", |history| {
         calm(history, 2, 0).for_each(|seen| seen.loading = true);
     });
-    rejects(convergence::check, "were together only", |history| {
+    rejects(convergence::check, "were fully connected only", |history| {
         let begin = history.calm_at;
         let early = history.samples.iter_mut().filter(|sample| (begin..begin + 25_000).contains(&sample.at));
         early.for_each(|sample| sample.nodes[0].as_mut().unwrap().paused = true);
@@ -28,14 +28,16 @@ fn nodes_that_differ_or_are_not_together_have_not_converged() {
 fn what_is_known_of_an_origin_grows_and_was_written() {
     let author = truth().samples.last().unwrap().nodes[0].as_ref().unwrap().origin;
     let dead = truth().processes.iter().find(|process| process.until.is_some()).unwrap().origin;
-    rejects(streams::check, "and now knows it up to Some", |history| {
+    rejects(streams::check, "and now has it up to Some", |history| {
         *last(history, 1).vector.get_mut(&author).unwrap() -= 1;
     });
-    rejects(streams::check, "and now knows it up to None", |history| {
+    rejects(streams::check, "and now has it up to None", |history| {
         assert!(last(history, 1).vector.remove(&author).is_some());
     });
-    rejects(streams::check, "which has written", |history| *last(history, 1).vector.get_mut(&author).unwrap() += 1);
-    rejects(streams::check, "which has written", |history| {
+    rejects(streams::check, "that origin wrote only", |history| {
+        *last(history, 1).vector.get_mut(&author).unwrap() += 1
+    });
+    rejects(streams::check, "that origin wrote only", |history| {
         let after = history.samples.iter_mut().find(|sample| sample.at > 27_000).unwrap();
         *seen(after, 1).vector.get_mut(&dead).unwrap() += 1;
     });
@@ -43,14 +45,14 @@ fn what_is_known_of_an_origin_grows_and_was_written() {
 
 #[test]
 fn of_the_same_rows_all_readers_see_the_same() {
-    rejects(convergence::check, "of the same rows", |history| {
+    rejects(convergence::check, "with identical entries", |history| {
         *last(history, 1).keys.get_mut("text").unwrap() = Shown::Value("x".into());
     });
 }
 
 #[test]
 fn who_says_that_it_is_ready_has_what_the_others_had() {
-    rejects(joiners::check, "less than any other had", |history| {
+    rejects(joiners::check, "less than any other node had", |history| {
         let origin = history.processes.last().unwrap().origin;
         let joiner = history.readied.iter_mut().find(|readied| readied.origin == origin);
         joiner.unwrap().knew.clear();
@@ -85,7 +87,7 @@ fn a_seed_has_what_those_had_that_had_no_seed_and_know_it() {
 
 #[test]
 fn the_living_are_not_given_up_before_the_grace_is_over() {
-    rejects(false_death::check, "gave it up", |history| {
+    rejects(false_death::check, "declared it Gone", |history| {
         let alive = history.processes[1].origin;
         let late = history.samples.iter_mut().filter(|sample| sample.at > 20_000);
         late.for_each(|sample| {
@@ -107,7 +109,7 @@ fn the_living_are_not_given_up_before_the_grace_is_over() {
             }
         }
         let verdict = false_death::check(&history);
-        let is_told = verdict.broken.iter().any(|breach| breach.words.contains("gave it up"));
+        let is_told = verdict.broken.iter().any(|breach| breach.words.contains("declared it Gone"));
         assert_eq!(!is_told, is_kept, "{verdict:?}");
     }
 }
@@ -121,7 +123,7 @@ fn who_is_read_from_when_it_is_ready_has_what_the_others_knew() {
         (asked.process, asked.ready) = (Some(joiner.origin), ready);
         history.asked.push(asked);
     };
-    rejects(joiners::check, "is ready when it is asked `SMEMBERS set`", |history| read(history, true));
+    rejects(joiners::check, "reports ready when it receives `SMEMBERS set`", |history| read(history, true));
     let mut history = truth();
     read(&mut history, false);
     assert!(joiners::check(&history).is_kept());

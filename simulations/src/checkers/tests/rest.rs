@@ -48,7 +48,7 @@ fn caps_hold() {
     history.samples.splice(begin..begin, std::iter::repeat_n(often, 5));
     assert!(bounds::check(&history).is_kept(), "{:?}", bounds::check(&history));
     rejects(bounds::check, "garbage_frames", |history| last(history, 1).stats.garbage_frames = 1);
-    rejects(bounds::check, "had waited, 1 may wait", |history| {
+    rejects(bounds::check, "over the limit of 1", |history| {
         history.plan.settings.subscriber_queue = 1;
         let again = history.heard.last().unwrap().clone();
         history.heard.push(again);
@@ -61,15 +61,17 @@ fn caps_hold() {
 #[test]
 fn caps_of_what_waits_and_of_memory_hold() {
     rejects(bounds::check, "queued_bytes", |history| last(history, 0).stats.queued_bytes = usize::MAX);
-    rejects(bounds::check, "was granted `SADD set c`", |history| {
+    rejects(bounds::check, "was allowed to run `SADD set c`", |history| {
         asked(history, "SADD set c").memory_bytes = usize::MAX;
     });
     rejects(bounds::check, "origins", |history| last(history, 1).stats.origins += 10);
-    rejects(bounds::check, "has 2 blocked pops open, 1 may be", |history| {
+    rejects(bounds::check, "has 2 blocked pops pending, over the limit of 1", |history| {
         history.plan.settings.max_blocked_pops = 1;
         asked(history, "BLPOP line 8").process = asked(history, "BLPOP line 9").process;
     });
-    rejects(bounds::check, "calls to homes open, 0 may be", |history| history.plan.settings.max_homed_calls = 0);
+    rejects(bounds::check, "atomic commands pending, over the limit of 0", |history| {
+        history.plan.settings.max_homed_calls = 0
+    });
 }
 
 #[test]
@@ -77,7 +79,7 @@ fn at_rest_nobody_speaks_of_the_dead_of_whom_no_row_is_left() {
     let check = leaks::check;
     let dead = truth().processes.iter().find(|process| process.until.is_some()).unwrap().origin;
     let release = |history: &mut History| (0..3).for_each(|node| last(history, node).held = false);
-    rejects(check, "which is dead and of which there has been no row", |history| {
+    rejects(check, "which is dead and has had no entries", |history| {
         release(history);
         (0..3).for_each(|node| last(history, node).authors.clear());
     });
@@ -90,7 +92,7 @@ fn at_rest_nobody_speaks_of_the_dead_of_whom_no_row_is_left() {
     assert!(!check(&history).is_kept());
     last(&mut history, 0).expects_strangers = true;
     assert!(check(&history).is_kept(), "for whom nobody has met: {:?}", check(&history));
-    rejects(check, "for somebody who was silent, and nobody was", |history| {
+    rejects(check, "for a node that timed out, but no node timed out", |history| {
         history.plan.settings.grace_ms = 600_000;
     });
     // A node timed out a member that it had never met, while a live peer still considered that member Up.

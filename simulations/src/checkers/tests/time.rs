@@ -10,12 +10,12 @@ fn a_lock_with_a_life_is_its_winner_s_until_that_is_over() {
     };
     // The first client acquired the lock at 18 s and renewed it at 20 s, for 5 s each time.
     for at in [22_000, 24_000] {
-        rejects(homed::check, "two won", |history| wins(history, at));
+        rejects(homed::check, "two clients acquired", |history| wins(history, at));
     }
     let mut history = truth();
     wins(&mut history, 25_500);
     assert!(homed::check(&history).is_kept());
-    rejects(homed::check, "does not see what", |history| answer(history, "GET lease", Reply::Nil));
+    rejects(homed::check, "does not see the lock", |history| answer(history, "GET lease", Reply::Nil));
 }
 
 #[test]
@@ -42,10 +42,10 @@ fn set_clock(history: &mut History, at_ms: u64, node: usize, ahead_ms: i64) {
 fn of_two_who_give_a_key_a_life_the_longer_holds() {
     let check = lives::check;
     for wrong in [5, -1, 8] {
-        rejects(check, "was to live for (9, 9) s", |history| answer(history, "TTL mortal", Reply::Integer(wrong)));
+        rejects(check, "should have a TTL of (9, 9) s", |history| answer(history, "TTL mortal", Reply::Integer(wrong)));
     }
-    rejects(check, "was to live:", |history| answer(history, "TTL mortal", Reply::Integer(-2)));
-    rejects(check, "was to live no longer", |history| answer(history, "EXISTS mortal", Reply::Integer(1)));
+    rejects(check, "should still exist:", |history| answer(history, "TTL mortal", Reply::Integer(-2)));
+    rejects(check, "should have expired", |history| answer(history, "EXISTS mortal", Reply::Integer(1)));
     // A command that had seen the later deadline replaces it.
     let mut history = truth();
     let longer = asked(&mut history, "EXPIRE mortal 9");
@@ -71,7 +71,7 @@ fn of_clocks_that_are_set_each_moment_is_judged_by_what_they_showed() {
     reads.for_each(|read| read.answer.as_mut().unwrap().1 = Ok(Reply::Bulk("v".into())));
     assert!(deadlines::check(&history).is_kept());
     // A clock change long before allows no anomaly.
-    rejects(deadlines::check, "the last was set by client", |history| {
+    rejects(deadlines::check, "the latest value was set by client", |history| {
         set_clock(history, 1_000, 1, 10_000);
         set_clock(history, 2_000, 1, 0);
         asked(history, "GET brief").answer.as_mut().unwrap().1 = Ok(Reply::Nil);
