@@ -114,7 +114,7 @@ async fn a_failed_connection_reports_the_reason_for_each_address() {
     let cases = [
         (address(&node), "it belongs to the cluster \"headcount\", and not to \"other\""),
         (http, "does not speak headcount's link protocol"),
-        (released, "speaks versions 1 to 1 of the protocol, and clients need version 101; upgrade"),
+        (released, "supports protocol versions 1 to 1, and clients need version 101; upgrade"),
         (closed, "the handshake failed"),
         ("127.0.0.1".to_owned(), "must be host:port"),
     ];
@@ -214,7 +214,7 @@ async fn a_thousand_idle_clients_are_limited_and_do_not_block_joining_nodes() {
     assert_eq!(other.linked().len(), 1);
 
     let (connected, refused) = dialer.search().await;
-    assert!(connected.is_none() && refused[0].1.contains("it has 512 clients, which is its limit"), "{refused:?}");
+    assert!(connected.is_none() && refused[0].1.contains("it has reached its limit of 512 clients"), "{refused:?}");
     until("they are counted", async || {
         let stats = node.stats().cluster;
         (stats.clients, stats.refused_clients) == (MAX_CLIENTS, 1)

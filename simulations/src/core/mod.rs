@@ -325,7 +325,7 @@ impl fmt::Debug for CoreWorld {
         write!(f, "seed {} at {:.3} s", self.seed, self.net.now as f64 / 1e6)?;
         for (node, machine) in self.machines.iter().enumerate() {
             let Some(process) = &machine.process else {
-                write!(f, "\n  n{node}: does not run")?;
+                write!(f, "\n  n{node}: not running")?;
                 continue;
             };
             let members = process.members().map(|(member, state)| format!("{}={state:?}", member.node));

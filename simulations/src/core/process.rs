@@ -366,7 +366,7 @@ impl Process {
                 self.links.insert(end, link);
                 self.write(net, end);
             }
-            None => net.close(end, "the call is over"),
+            None => net.close(end, "the handshake is finished"),
         }
     }
 
@@ -388,7 +388,7 @@ impl Process {
                 if shell.take_frame(link.peer().origin(), payload) {
                     self.work(net, Shell::start_work);
                 } else {
-                    self.core.handle_lost(now, &link, "a frame could not be understood");
+                    self.core.handle_lost(now, &link, "a frame could not be decoded");
                 }
             }
             Class::Control => match ControlFrame::parse(payload) {
@@ -400,7 +400,7 @@ impl Process {
                 }
                 Ok(ControlFrame::Goodbye) => self.core.handle_goodbye(now, &link),
                 Ok(ControlFrame::GoodbyeConfirmed) => link.confirm_goodbye(),
-                Err(_) => self.core.handle_lost(now, &link, "a control frame could not be understood"),
+                Err(_) => self.core.handle_lost(now, &link, "a control frame could not be decoded"),
             },
         }
     }
@@ -458,7 +458,7 @@ impl Process {
             }
         }
         for link in pumped.overwhelmed {
-            self.core.handle_lost(time(net.now), &link, "the peer does not read");
+            self.core.handle_lost(time(net.now), &link, "the peer is not reading");
         }
         if pumped.assumes_clock {
             self.core.assume_clock();

@@ -5,7 +5,7 @@ use crate::drawing::{Activity, Draft, Workload};
 use crate::plan::Via;
 
 pub(super) const SCENARIO: Scenario =
-    Scenario { name: "first-read", about: "who starts is read from at once", nodes: 4, tell };
+    Scenario { name: "first-read", about: "a starting node is read from immediately", nodes: 4, tell };
 
 /// The client that fills a room, and the first of the clients that read it, one for each node.
 const LOADER: u32 = 900;

@@ -14,17 +14,21 @@ fn repeated_or_impossible_atomic_results_are_rejected() {
         };
         rejects(
             check,
-            "one sum",
+            "the same sum",
             with(|history| {
                 let counts =
                     history.asked.iter_mut().filter(|asked| matches!(&asked.ask, Ask::Command { via: Via::Homed, .. }));
                 counts.for_each(|asked| asked.answer.as_mut().unwrap().1 = Ok(Reply::Integer(1)));
             }),
         );
-        rejects(check, "one former value", with(|history| answer(history, "GETSET swap s3", Reply::Bulk("s0".into()))));
         rejects(
             check,
-            "two won",
+            "the same previous value",
+            with(|history| answer(history, "GETSET swap s3", Reply::Bulk("s0".into()))),
+        );
+        rejects(
+            check,
+            "two clients acquired",
             with(|history| {
                 let locks = history
                     .asked
@@ -35,7 +39,7 @@ fn repeated_or_impossible_atomic_results_are_rejected() {
         );
         rejects(
             check,
-            "one element",
+            "the same element",
             with(|history| {
                 answer(history, "BLPOP queue more 1", Reply::Array(vec!["queue".into(), "e0".into()].into()));
             }),
@@ -43,7 +47,7 @@ fn repeated_or_impossible_atomic_results_are_rejected() {
     }
     rejects(check, "was never pushed", |history| answer(history, "LPOP queue", Reply::Bulk("e9".into())));
     rejects(check, "sees less than", |history| answer(history, "GET tickets", Reply::Bulk("1".into())));
-    rejects(check, "that nobody popped", |history| {
+    rejects(check, "neither popped nor left", |history| {
         shown_in_the_end(history, "queue", |shown| *shown = Shown::List(vec!["e3".into()]));
     });
     rejects(check, "is still in", |history| {
@@ -55,7 +59,7 @@ fn repeated_or_impossible_atomic_results_are_rejected() {
 #[test]
 fn results_stay_unique_across_failover_while_the_first_caller_lives() {
     let twice = |history: &mut History| answer(history, "INCRBY spanning 3", Reply::Integer(2));
-    rejects(homed::check, "one sum", twice);
+    rejects(homed::check, "the same sum", twice);
     let excuses: [fn(&mut History); 4] = [
         |history| history.processes[0].until = Some((26_200, End::Died)),
         |history| {
@@ -93,7 +97,7 @@ fn a_cancelled_pop_has_an_unknown_outcome_if_its_process_dies_soon_after() {
         let process = pop.process;
         let of_it = history.processes.iter_mut().filter(|one| Some(one.origin) == process);
         of_it.for_each(|one| one.until = died.map(|at| (at, End::Died)));
-        homed::check(&history).broken.iter().any(|breach| breach.words.contains("that nobody popped"))
+        homed::check(&history).broken.iter().any(|breach| breach.words.contains("neither popped nor left"))
     };
     let deaths = [(None, false), (None, true), (Some(14_500), false), (Some(19_000), false)];
     assert_eq!(deaths.map(lost), [true, true, false, true]);
@@ -156,7 +160,7 @@ fn a_fully_replicated_result_must_not_repeat_after_a_later_partition() {
         disturb(history, 12_150);
         answer(history, "GETSET swap s3", Reply::Bulk("s0".into()));
     };
-    rejects(homed::check, "one former value", again);
+    rejects(homed::check, "the same previous value", again);
     // The partition began before all nodes had the result.
     let mut history = truth();
     again(&mut history);
@@ -214,14 +218,14 @@ fn a_lock_has_one_holder_until_it_is_released() {
             |asked: &&mut Asked| matches!(&asked.ask, Ask::Command { words, .. } if words.starts_with("SET lock"));
         history.asked.iter_mut().filter(is_lock).for_each(|asked| asked.answer.as_mut().unwrap().1 = Ok(Reply::Ok));
     };
-    rejects(check, "two won", all_win);
+    rejects(check, "two clients acquired", all_win);
     let mut history = truth();
     all_win(&mut history);
     asked(&mut history, "DEL lock").at = 12_250;
     (asked(&mut history, "DEL lock")).answer = Some((13_500, Ok(Reply::Integer(1))));
     assert!(check(&history).is_kept(), "the lock may have been released in between");
     for other in [Reply::Nil, Reply::Bulk("other".into())] {
-        rejects(check, "does not see what", |history| answer(history, "GET lock", other));
+        rejects(check, "does not see the lock", |history| answer(history, "GET lock", other));
     }
     rejects(check, "at the end n0 shows", |history| {
         shown_in_the_end(history, "lock", |shown| *shown = Shown::Value("other".into()));
@@ -237,7 +241,7 @@ fn two_compare_and_sets_must_not_replace_the_same_value() {
             exchange.answer.as_mut().unwrap().1 = Ok(Reply::Bulk("x0".into()));
         }
     };
-    rejects(homed::check, "one former value", told_yes(3));
+    rejects(homed::check, "the same previous value", told_yes(3));
 }
 
 /// Elements pushed by a session do not count as lost after it ends.
@@ -258,7 +262,7 @@ fn elements_pushed_by_a_session_may_disappear_when_it_ends() {
             ends.map(|later: i64| Asked::of_nobody(client, node, &Ask::EndSession, at.saturating_add_signed(later)));
         history.asked.extend(end);
         let verdict = homed::check(&history);
-        let words = verdict.broken.iter().any(|breach| breach.words.contains("that nobody popped"));
+        let words = verdict.broken.iter().any(|breach| breach.words.contains("neither popped nor left"));
         assert_eq!(words, is_lost, "{via:?} {ends:?}: {verdict:?}");
     }
 }
@@ -271,7 +275,7 @@ fn lost_elements_must_not_outnumber_pops_with_unknown_outcomes() {
         for (words, error) in ["BLPOP queue more 1", "LPOP queue"].into_iter().zip(errors) {
             asked(&mut history, words).answer.as_mut().unwrap().1 = Err(error);
         }
-        homed::check(&history).broken.iter().any(|breach| breach.words.contains("that nobody popped"))
+        homed::check(&history).broken.iter().any(|breach| breach.words.contains("neither popped nor left"))
     };
     assert!(lost([OutcomeUnknown, OutcomeUnknown]), "three elements are missing");
     assert!(lost([OutcomeUnknown, Closed]));
@@ -318,7 +322,7 @@ fn a_result_may_repeat_on_a_node_that_started_alone_but_not_on_a_joiner() {
 
 #[test]
 fn a_pop_must_not_block_while_an_element_is_available_in_a_stable_cluster() {
-    rejects(homed::check, "and beside it waits", |history| {
+    rejects(homed::check, "is still waiting", |history| {
         asked(history, "BLPOP beside 9").answer = Some((22_000, Ok(Reply::Nil)));
     });
 }
@@ -340,7 +344,7 @@ fn a_pop_may_block_despite_an_available_element_without_a_majority() {
             }
         }
         let verdict = homed::check(&history);
-        let waits = verdict.broken.iter().any(|breach| breach.words.contains("and beside it waits"));
+        let waits = verdict.broken.iter().any(|breach| breach.words.contains("is still waiting"));
         assert_eq!(!waits, is_kept, "{requires:?} {dead:?}: {verdict:?}");
     }
 }
@@ -368,7 +372,7 @@ fn double_counting_is_allowed_if_a_node_went_down_between_samples() {
 #[test]
 fn increments_apply_once_and_waiters_are_served_in_order() {
     rejects(homed::check, "grew by more than", counted_too_much);
-    rejects(homed::check, "has to be at least", |history| {
+    rejects(homed::check, "must be at least", |history| {
         answer(history, "INCRBY spanning 3", Reply::Integer(0));
     });
     rejects(homed::check, "sees less than", |history| {
@@ -377,7 +381,7 @@ fn increments_apply_once_and_waiters_are_served_in_order() {
         reads.last().unwrap().answer.as_mut().unwrap().1 = Ok(Reply::Bulk("3".into()));
         disturb(history, 12_150);
     });
-    rejects(homed::check, "and not to client 7", |history| {
+    rejects(homed::check, "instead of client 7", |history| {
         let served = asked(history, "BLPOP line 9").answer.replace((26_200, Ok(Reply::Nil)));
         asked(history, "BLPOP line 8").answer = served;
     });
@@ -391,7 +395,7 @@ fn an_element_is_requeued_only_if_a_caller_did_not_receive_it() {
         asked(history, "LPOP queue").answer = Some((11_600, Ok(Reply::Bulk("e0".into()))));
         answer(history, "BLPOP queue more 1", Reply::Array(vec!["queue".into(), "e0".into()].into()));
     };
-    rejects(homed::check, "one element", again);
+    rejects(homed::check, "the same element", again);
     // A third client popped it on the other side of the partition, and cancelled.
     let mut history = truth();
     again(&mut history);
@@ -399,13 +403,13 @@ fn an_element_is_requeued_only_if_a_caller_did_not_receive_it() {
     (third.client, third.answer, third.given_up) = (12, None, Some(11_700));
     history.asked.push(third);
     let verdict = homed::check(&history);
-    assert!(!verdict.broken.iter().any(|breach| breach.words.contains("one element")), "{verdict:?}");
+    assert!(!verdict.broken.iter().any(|breach| breach.words.contains("the same element")), "{verdict:?}");
 }
 
 #[test]
 fn a_value_that_two_home_nodes_may_have_written_may_be_replaced_twice() {
     let twice = |history: &mut History| answer(history, "GETSET swap s3", Reply::Bulk("s0".into()));
-    rejects(homed::check, "one former value", twice);
+    rejects(homed::check, "the same previous value", twice);
     let mut history = truth();
     twice(&mut history);
     let written = asked(&mut history, "GETSET swap s0").at;
