@@ -62,9 +62,9 @@ pub(super) async fn ask(node: &Node, target: &str) -> Result<BTreeMap<String, To
     let mut told = BTreeMap::new();
     while let Some((node, answer)) = answers.recv().await {
         let answer = match answer {
-            Ok(json) => {
-                serde_json::from_slice(&json).map(Told::Answer).map_err(|_| "it does not know this question".to_owned())
-            }
+            Ok(json) => serde_json::from_slice(&json)
+                .map(Told::Answer)
+                .map_err(|_| "it does not support this request".to_owned()),
             Err(RequestError::NotServed { .. }) => {
                 Err("it is older than this node, or built without `http`".to_owned())
             }

@@ -39,11 +39,12 @@ use crate::{Config, Node, NodeError};
 pub(crate) fn open(node: &Node, config: &Config) -> Result<(), NodeError> {
     let addrs = config.http_addrs()?;
     let Some((&addr, spare)) = addrs.split_first() else { return Ok(()) };
-    let others = spare.last().map(|last| format!(", and as little at the ports up to {}", last.port()));
+    let others = spare.last().map(|last| format!(", and the ports up to {} failed too", last.port()));
     let failed = |reason| NodeError::Http { addr, reason: format!("{reason}{}", others.as_deref().unwrap_or("")) };
     let listener = crate::server::tcp::listen_at_first(&addrs).map_err(failed)?;
     let at = listener.local_addr().map_err(failed)?;
-    tracing::info!(node = %node.me().node, "a page, /health, /ready, /metrics, /members and /stats are at http://{at}");
+    tracing::info!(node = %node.me().node, "serving the dashboard, /health, /ready, /metrics, /members and /stats at \
+        http://{at}");
     tokio::task::spawn_local(serve(listener, Rc::new(Desk { node: node.clone(), token: config.http_token.clone() })));
     Ok(())
 }
@@ -56,7 +57,7 @@ struct Desk {
 impl Desk {
     async fn answer(&self, request: &Request<Incoming>) -> Response<Full<Bytes>> {
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
-            return with(ALLOW, "GET, HEAD", text(StatusCode::METHOD_NOT_ALLOWED, "only GET is answered here\n"));
+            return with(ALLOW, "GET, HEAD", text(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD are supported\n"));
         }
         let path = request.uri().path();
         match path {
@@ -77,7 +78,7 @@ impl Desk {
             "/ring.js" => return page(SCRIPT, include_str!("dashboard/ring.js")),
             "/states.js" => return page(SCRIPT, include_str!("dashboard/states.js")),
             "/key.js" => return page(SCRIPT, include_str!("dashboard/key.js")),
-            "/made.js" => return page(SCRIPT, include_str!("dashboard/made.js")),
+            "/render.js" => return page(SCRIPT, include_str!("dashboard/render.js")),
             _ => {}
         }
         if let Err(refused) = self.check(request.headers()) {
@@ -92,8 +93,8 @@ impl Desk {
             Err(why) => text(StatusCode::BAD_REQUEST, why),
             Ok(None) => text(
                 StatusCode::NOT_FOUND,
-                "there are /, /health, /ready, /metrics, /members, /stats, /overview and /key?name=KEY, the last four also of all nodes, as \
-                 in /all/stats\n",
+                "not found; the routes are /, /health, /ready, /metrics, /members, /stats, /overview and \
+                 /key?name=KEY. Prefix the last four with /all to query all nodes, as in /all/stats\n",
             ),
             Ok(Some(question)) => match of_all {
                 None => with_type(JSON, question.answer(&self.node)),
@@ -117,14 +118,14 @@ impl Desk {
             } else {
                 Err(text(
                     StatusCode::FORBIDDEN,
-                    "without `http_token` this answers only to `localhost` and IP addresses\n",
+                    "without `http_token`, the Host header must be `localhost` or an IP address\n",
                 ))
             };
         };
         if is_token(token, headers.get(AUTHORIZATION)) {
             return Ok(());
         }
-        let words = "this needs the header `Authorization: Bearer` with the node's `http_token`\n";
+        let words = "this route requires the header `Authorization: Bearer` with the node's `http_token`\n";
         Err(with(WWW_AUTHENTICATE, "Bearer realm=\"headcount\"", text(StatusCode::UNAUTHORIZED, words)))
     }
 }

@@ -65,7 +65,7 @@ impl Question {
             "/key" => {
                 let name = query.split('&').find_map(|part| part.strip_prefix("name="));
                 // Form encoding: a plus sign is a space. A key may contain any bytes.
-                let name = name.ok_or("which key? ask for /key?name=KEY\n")?.replace('+', " ");
+                let name = name.ok_or("the key name is missing; use /key?name=KEY\n")?.replace('+', " ");
                 Self::Key(percent_decode_str(&name).collect())
             }
             _ => return Ok(None),

@@ -1,43 +1,43 @@
-// What the nodes have under a key. Nodes that have the same stand together.
-import { element, number, row, time } from "./made.js";
+// Key lookup: each node's copy of a key. Nodes with identical copies are grouped.
+import { element, number, row, time } from "./render.js";
 
-/** Two nodes have the same when these are equal. Of much, each node shows other items. */
-function content({ kind, home, count, items }) {
-  const shown = items.map((item) => JSON.stringify(item));
-  return JSON.stringify([kind, home, count, count > items.length ? [] : kind === "list" ? shown : shown.sort()]);
+/** Equal for identical copies. Truncated items are ignored, because each node returns a different subset. */
+function fingerprint({ kind, home, count, items }) {
+  const serialized = items.map((item) => JSON.stringify(item));
+  return JSON.stringify([kind, home, count, count > items.length ? [] : kind === "list" ? serialized : serialized.sort()]);
 }
 
-function heading(nodes, found) {
-  const names = nodes.map(([name, { expires_in_seconds: left }]) => (left === null ? name : `${name} (expires in ${time(left)})`));
-  const home = found.home ? ` Its home is ${found.home}.` : "";
-  return element("h3", `${names.join(", ")}: a ${found.kind} of ${number(found.count)}.${home}`);
+function heading(nodes, copy) {
+  const names = nodes.map(([name, { expires_in_seconds: ttl }]) => (ttl === null ? name : `${name} (expires in ${time(ttl)})`));
+  const home = copy.home ? ` Its home node is ${copy.home}.` : "";
+  return element("h3", `${names.join(", ")}: a ${copy.kind} of ${number(copy.count)}.${home}`);
 }
 
 function table({ items }) {
-  const made = document.createElement("table");
-  made.append(...items.map(({ field, value, owners }) => row(
+  const result = document.createElement("table");
+  result.append(...items.map(({ field, value, owners }) => row(
     ...(field === undefined ? [] : [element("td", field, "text")]),
     element("td", value, "text"),
-    element("td", owners.length ? `leaves with ${owners.join(", ")}` : "stays", "faint"),
+    element("td", owners.length ? `owned by ${owners.join(", ")}` : "shared", "muted"),
   )));
-  return made;
+  return result;
 }
 
-export function showFound(place, told) {
+export function showResults(container, responses) {
   const groups = new Map();
   const others = [];
-  for (const [name, { answer, error }] of Object.entries(told)) {
+  for (const [name, { answer, error }] of Object.entries(responses)) {
     if (answer) {
-      const same = content(answer);
-      groups.set(same, [...(groups.get(same) ?? []), [name, answer]]);
+      const id = fingerprint(answer);
+      groups.set(id, [...(groups.get(id) ?? []), [name, answer]]);
     } else {
-      others.push(element("p", error === undefined ? `${name} has no such key.` : `${name}: ${error}`, "faint"));
+      others.push(element("p", error === undefined ? `${name} has no such key.` : `${name}: ${error}`, "muted"));
     }
   }
-  const found = [...groups.values()].flatMap((nodes) => {
+  const sections = [...groups.values()].flatMap((nodes) => {
     const [, first] = nodes[0];
-    const left = first.count - first.items.length;
-    return [heading(nodes, first), table(first), ...(left > 0 ? [element("p", `${number(left)} more are not shown.`, "faint")] : [])];
+    const omitted = first.count - first.items.length;
+    return [heading(nodes, first), table(first), ...(omitted > 0 ? [element("p", `${number(omitted)} more are not shown.`, "muted")] : [])];
   });
-  place.replaceChildren(...found, ...others);
+  container.replaceChildren(...sections, ...others);
 }

@@ -1,59 +1,59 @@
-// Asks the node once a second for what all nodes tell, and shows it.
-import { showFound } from "./key.js";
+// Polls the node once a second for the status of all nodes, and renders it.
+import { showResults } from "./key.js";
 import { showNodes } from "./nodes.js";
 
-const EVERY = 1000; // ms
+const POLL_INTERVAL_MS = 1000;
 const byId = (id) => document.getElementById(id);
 let token = sessionStorage.getItem("token") ?? "";
 
-async function ask(path) {
+async function fetchJson(path) {
   const headers = token ? { Authorization: `Bearer ${token}` } : {};
-  const answer = await fetch(path, { headers, signal: AbortSignal.timeout(5 * EVERY) });
-  if (answer.status === 401) {
-    byId("door").hidden = false;
+  const response = await fetch(path, { headers, signal: AbortSignal.timeout(5 * POLL_INTERVAL_MS) });
+  if (response.status === 401) {
+    byId("login").hidden = false;
     throw new Error(token ? "This is not the node's token." : "");
   }
-  if (!answer.ok) throw new Error((await answer.text()).trim());
-  byId("door").hidden = true;
-  return answer.json();
+  if (!response.ok) throw new Error((await response.text()).trim());
+  byId("login").hidden = true;
+  return response.json();
 }
 
 async function search() {
-  showFound(byId("found"), await ask(`all/key?name=${encodeURIComponent(byId("key").value)}`));
+  showResults(byId("results"), await fetchJson(`all/key?name=${encodeURIComponent(byId("key").value)}`));
 }
 
-/** Does something that asks the node, and says so when it fails. */
-async function attempt(work) {
+/** Runs an action that queries the node, and displays the error if it fails. */
+async function attempt(action) {
   try {
-    await work();
-    byId("trouble").textContent = "";
+    await action();
+    byId("error").textContent = "";
   } catch (error) {
-    byId("trouble").textContent = error instanceof TypeError || error.name === "TimeoutError" ? "The node does not answer." : error.message;
+    byId("error").textContent = error instanceof TypeError || error.name === "TimeoutError" ? "The node is not responding." : error.message;
   }
 }
 
-/** When the node answered last. */
-let heard = Date.now();
+/** The time of the last successful poll. */
+let lastUpdate = Date.now();
 
-async function follow() {
+async function poll() {
   await attempt(async () => {
-    const [members, overviews] = await Promise.all([ask("members"), ask("all/overview")]);
+    const [members, overviews] = await Promise.all([fetchJson("members"), fetchJson("all/overview")]);
     showNodes(members, overviews, (key) => {
       byId("key").value = key;
       attempt(search);
     });
-    byId("shown").hidden = false;
-    heard = Date.now();
+    byId("content").hidden = false;
+    lastUpdate = Date.now();
   });
-  const seconds = Math.round((Date.now() - heard) / EVERY);
-  byId("shown").classList.toggle("old", seconds > 2);
-  if (seconds > 2 && !byId("shown").hidden) {
-    byId("trouble").textContent += ` What is below is ${seconds} s old; open the page of another node.`;
+  const seconds = Math.round((Date.now() - lastUpdate) / POLL_INTERVAL_MS);
+  byId("content").classList.toggle("stale", seconds > 2);
+  if (seconds > 2 && !byId("content").hidden) {
+    byId("error").textContent += ` The data below is ${seconds} s old; open the dashboard of another node.`;
   }
-  setTimeout(follow, EVERY);
+  setTimeout(poll, POLL_INTERVAL_MS);
 }
 
-byId("door").addEventListener("submit", (event) => {
+byId("login").addEventListener("submit", (event) => {
   event.preventDefault();
   token = byId("token").value;
   sessionStorage.setItem("token", token);
@@ -62,4 +62,4 @@ byId("search").addEventListener("submit", (event) => {
   event.preventDefault();
   attempt(search);
 });
-follow();
+poll();

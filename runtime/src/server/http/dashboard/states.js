@@ -1,38 +1,38 @@
-// What is wrong with each node, and with the cluster, in words.
+// Each node's health, and the headline that summarizes the cluster's.
 
-/** For how many seconds a refused caller is news. A node that is refused calls again sooner. */
-const REFUSED_LATELY = 30;
+/** How long a refused connection is reported. A refused node retries within this time. */
+const RECENT_REFUSAL_SECONDS = 30;
 
-/** A node whose file is more seconds behind has a disk that is full, broken or hangs. `INFO` has the same bound. */
+/** A data file that is more seconds behind indicates a full, broken or stalled disk. `INFO` uses the same limit. */
 const MAX_DISK_BEHIND = 5;
 
 export const hasFailingDisk = (answer) => answer?.stats.presence.disk_behind_seconds > MAX_DISK_BEHIND;
 
-/** Names in a part of the headline; more are counted. */
-const NAMED = 3;
+/** The most node names listed for one problem in the headline; above that, only a count is shown. */
+const MAX_NAMES = 3;
 
-/** The states of a node that is not well, the worst first, each with what the headline says of one and of several. */
-const WORDS = {
+/** The unhealthy states, worst first, each with its singular and plural phrase for the headline. */
+const PHRASES = {
   alone: ["is alone"],
   "out of reach": ["is out of reach", "are out of reach"],
   down: ["is down", "are down"],
   "no link": ["has no link", "have no link"],
-  "no answer": ["does not answer", "do not answer"],
+  "no answer": ["is not responding", "are not responding"],
   "failing disk": ["has a failing disk", "have failing disks"],
-  waiting: ["waits for its fleet", "wait for their fleet"],
+  waiting: ["is waiting for more nodes", "are waiting for more nodes"],
   "lacks links": ["lacks links", "lack links"],
-  refusing: ["refuses callers", "refuse callers"],
-  "no UDP": ["misses gossip (UDP)", "miss gossip (UDP)"],
+  refusing: ["is refusing connections", "are refusing connections"],
+  "no UDP": ["receives no gossip (UDP)", "receive no gossip (UDP)"],
   joining: ["is joining", "are joining"],
 };
 
-/** What is wrong with a member, the worst first. */
+/** A member's unhealthy states, worst first. */
 function statesOf({ state, link }, { answer, error } = {}, members) {
   if (state !== "up") return [state];
-  // Trouble with a node that this one cannot reach either is that node's.
+  // A broken link to a node that this node cannot reach either is attributed to the unreachable node.
   const reached = members.filter((other) => ["linked", "no UDP", "this node"].includes(other.link));
   const troubles = reached.map(({ name }) => answer?.troubles[name]);
-  const holds = {
+  const applies = {
     alone: members.filter((other) => other.state === "up").length === 1 && answer?.fleet_size !== 1,
     "out of reach": link === "out of reach" || answer?.stats.cluster.is_out_of_reach,
     "no link": link === "no link",
@@ -40,28 +40,28 @@ function statesOf({ state, link }, { answer, error } = {}, members) {
     "failing disk": hasFailingDisk(answer),
     waiting: answer?.waits_for_fleet,
     "lacks links": troubles.includes("no link") || troubles.includes("silent"),
-    refusing: (answer?.refused_seconds_ago ?? Infinity) < REFUSED_LATELY,
+    refusing: (answer?.refused_seconds_ago ?? Infinity) < RECENT_REFUSAL_SECONDS,
     "no UDP": troubles.includes("no UDP"),
     joining: answer && !answer.is_ready && !answer.waits_for_fleet,
   };
-  return Object.keys(WORDS).filter((word) => holds[word]);
+  return Object.keys(PHRASES).filter((name) => applies[name]);
 }
 
-/** The members, each with its `states`: none when it is well. */
-export const judge = (members, told) => members.map((member) => ({ ...member, states: statesOf(member, told[member.name], members) }));
+/** The members, each with its `states`: empty if it is healthy. */
+export const withStates = (members, responses) => members.map((member) => ({ ...member, states: statesOf(member, responses[member.name], members) }));
 
-const rank = ({ states: [worst = "up"] }) => [...Object.keys(WORDS), "up"].indexOf(worst);
+const rank = ({ states: [worst = "up"] }) => [...Object.keys(PHRASES), "up"].indexOf(worst);
 export const worstFirst = (a, b) => rank(a) - rank(b);
 
-/** How the cluster does: first what is wrong. */
+/** Summarizes the cluster's health, problems first. */
 export function headline(nodes, fleetSize = 0) {
-  const troubles = Object.entries(WORDS).flatMap(([state, [one, several]]) => {
+  const troubles = Object.entries(PHRASES).flatMap(([state, [one, several]]) => {
     const names = nodes.filter(({ states }) => states.includes(state)).map(({ name }) => name);
     if (!names.length) return [];
-    return `${names.length > NAMED ? `${names.length} nodes` : names.join(", ")} ${names.length === 1 ? one : several}`;
+    return `${names.length > MAX_NAMES ? `${names.length} nodes` : names.join(", ")} ${names.length === 1 ? one : several}`;
   });
   const missing = fleetSize - nodes.length;
-  if (missing > 0) return { text: [...troubles, `${missing} of ${fleetSize} nodes missing`].join("; "), isWell: false };
+  if (missing > 0) return { text: [...troubles, `${missing} of ${fleetSize} nodes missing`].join("; "), isHealthy: false };
   const all = `${nodes.length} ${nodes.length === 1 ? "node" : "nodes"}`;
-  return { text: troubles.length ? `${troubles.join("; ")} (${all}${nodes.length > 1 ? " in all" : ""})` : `${all}, all up`, isWell: !troubles.length };
+  return { text: troubles.length ? `${troubles.join("; ")} (${all}${nodes.length > 1 ? " in all" : ""})` : `${all}, all up`, isHealthy: !troubles.length };
 }

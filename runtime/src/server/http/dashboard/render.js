@@ -1,16 +1,16 @@
-// Elements and words that the parts of the page share. What users stored only ever becomes the text of an element.
+// Shared DOM and formatting helpers. User data is only ever inserted as text, never as markup.
 
-export function element(name, text, style) {
-  const made = document.createElement(name);
-  made.textContent = text;
-  if (style) made.className = style;
-  return made;
+export function element(name, text, className) {
+  const node = document.createElement(name);
+  node.textContent = text;
+  if (className) node.className = className;
+  return node;
 }
 
 export function row(...cells) {
-  const made = document.createElement("tr");
-  made.append(...cells);
-  return made;
+  const tr = document.createElement("tr");
+  tr.append(...cells);
+  return tr;
 }
 
 const format = new Intl.NumberFormat("en", { maximumFractionDigits: 1 });
