@@ -100,7 +100,7 @@ fn an_unusable_certificate_or_key_is_reported_with_its_setting_and_the_remedy() 
     let certificate = pair.cert.pem();
     let key = pair.signing_key.serialize_pem();
     for (contents, setting, remedy) in [
-        ([include_str!("certificate-version-1.pem"), &key], "tls_certificate", "again with a subjectAltName"),
+        ([include_str!("certificate-version-1.pem"), &key], "tls_certificate", "certificate with a subjectAltName"),
         ([&key, &certificate], "tls_certificate", "certificates in PEM"),
         ([&certificate, &other.signing_key.serialize_pem()], "tls_key", "use the matching key"),
         ([&certificate, &key.replace("PRIVATE", "ENCRYPTED PRIVATE")], "tls_key", "without a passphrase"),
@@ -137,7 +137,7 @@ fn a_port_that_is_taken_stops_the_start() {
     let first = alone();
     let error =
         try_start("b", |config| config.resp.listen = first.resp_address().map(|at| at.to_string())).unwrap_err();
-    assert!(error.to_string().starts_with("setting `resp.listen`: this node cannot listen at 127.0.0.1:"), "{error}");
+    assert!(error.to_string().starts_with("setting `resp.listen`: this node cannot listen on 127.0.0.1:"), "{error}");
 }
 
 #[test]

@@ -166,7 +166,7 @@ fn a_scan_meets_all_that_stays_and_another_node_refuses_its_cursor() {
             assert!(step > 10);
             break;
         }
-        assert!(other.ask(&format!("SSCAN s {cursor}")).starts_with("-ERR invalid cursor: it is of another node"));
+        assert!(other.ask(&format!("SSCAN s {cursor}")).starts_with("-ERR invalid cursor: it is from another node"));
         client.ask(&format!("{} s {}", ["SADD", "SREM"][step % 2], members(2000)));
     }
     assert!(members(0).split(' ').all(|member| met.contains(member)));

@@ -33,7 +33,7 @@ fn other_mixes_with_a_homed_command_are_refused_before_anything_runs() {
         ["ZADD z GT 1 m", "ZADD z 1 n"],
     ] {
         play(&mut client, &format!("MULTI -> +OK\n{} -> +QUEUED\n{} -> +QUEUED", mix[0], mix[1]));
-        play(&mut client, "EXEC -> -EXECABORT Transaction discarded because headcount answers this ..\nDBSIZE -> :0");
+        play(&mut client, "EXEC -> -EXECABORT Transaction discarded because headcount executes this ..\nDBSIZE -> :0");
     }
     for refused in ["SUBSCRIBE a", "BLPOP a 0", "GET", "EVAL x 0"] {
         play(

@@ -28,7 +28,7 @@ use crate::server::admin::console::remote::{CONSOLE, MESSAGES};
 /// The size of unsent replies at which the node stops reading from a client.
 const MAX_UNSENT_BYTES: usize = 1 << 20;
 
-const NOT_SUBSCRIBED: &str = "this console has no subscription there";
+const NOT_SUBSCRIBED: &str = "this console has no subscription on the node";
 
 /// How long clients have to fail over to another node when this one leaves.
 const PARTING: Duration = Duration::from_secs(1);
@@ -78,9 +78,9 @@ async fn attend(client: Client, node: Node, staying: watch::Receiver<()>) {
     match converse(&mut conversation, max_frame_bytes, &node, staying).await {
         End::Garbage(reason) => {
             place.count_garbage();
-            tracing::warn!(%addr, "this node closes the connection with a client at {addr}: {reason}");
+            tracing::warn!(%addr, "this node is closing the connection to a client at {addr}: {reason}");
         }
-        end => tracing::debug!(%addr, "the connection with a client at {addr} ended: {end}"),
+        end => tracing::debug!(%addr, "the connection to a client at {addr} ended: {end}"),
     }
 }
 
@@ -114,13 +114,13 @@ async fn converse(
         };
         let (Question { number, within_ms, name }, value) = match open(&message) {
             Ok(question) => question,
-            Err(error) => return End::Garbage(format!("it sent what is no request: {error}")),
+            Err(error) => return End::Garbage(format!("it sent an invalid request: {error}")),
         };
         if answers.len() < MAX_OPEN_REQUESTS {
             let answer = answer(&relay, &console, &name, &value, Duration::from_millis(within_ms));
             answers.push(answer.map(move |reply| (number, reply)));
         } else {
-            let reason = format!("{MAX_OPEN_REQUESTS} requests of this client are open, which is the limit");
+            let reason = format!("this client has reached the limit of {MAX_OPEN_REQUESTS} open requests");
             say(conversation, max_frame_bytes, number, Err(Failure::refused(reason)));
         }
         // Yield, because one read can contain many requests and the node's links share this thread.
@@ -147,8 +147,10 @@ fn answer(
         MESSAGES => async move { console.messages().await.ok_or_else(|| Failure::refused(NOT_SUBSCRIBED)) }.boxed(),
         _ => {
             let name: String = name.chars().take(64).collect();
-            ready(Err(Failure::refused(format!("it does not know {name:?}; it is probably older than this client"))))
-                .boxed()
+            ready(Err(Failure::refused(format!(
+                "it does not support {name:?}; it probably runs an older release than this client"
+            ))))
+            .boxed()
         }
     }
 }

@@ -184,7 +184,7 @@ fn encode(protocol: Protocol, topic: &[u8], pattern: Option<&[u8]>, payload: &[u
         (None, Some(channel)) => out.push(3).each([b"smessage", channel, payload]),
         (None, None) => out.push(3).each([b"message", topic, payload]),
     };
-    written.expect("no message is as long as a reply may be");
+    written.expect("a message is always smaller than the reply size limit");
     out.output.tail.into()
 }
 

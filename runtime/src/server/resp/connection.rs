@@ -113,7 +113,9 @@ impl Connection<'_> {
             Some(End::Parting) => self.is_reading = false,
             Some(End::Killed) => return Err(Cut::Quietly),
             Some(End::Slow) => return Err(Cut::Because("read its messages too slowly (resp.max_unread_bytes)")),
-            Some(End::Missed) => return Err(Cut::Because("missed messages that another node had no room for")),
+            Some(End::Missed) => {
+                return Err(Cut::Because("missed messages that another node dropped because its queue was full"));
+            }
         }
         Ok(())
     }

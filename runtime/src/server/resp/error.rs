@@ -19,8 +19,10 @@ impl Refusal {
 
     pub(super) fn subcommand(command: &str, given: &[u8], known: &str) -> Self {
         let given = shown(given);
-        format!("ERR unknown subcommand or wrong number of arguments for '{given}'. headcount has {command} {known}")
-            .into()
+        format!(
+            "ERR unknown subcommand or wrong number of arguments for '{given}'. headcount supports {command} {known}"
+        )
+        .into()
     }
 }
 

@@ -36,7 +36,8 @@ impl RefusalLog {
         let (node, client) = (&self.node, client.describe());
         let printable = |text: &str| text.replace(char::is_control, " ");
         let (command, error) = (printable(&shown(command).to_uppercase()), printable(error));
-        tracing::warn!(%node, "a Redis command was refused: {command} of the client {client} got \"{error}\". Further errors of this kind are only counted, in `resp_refused`");
+        tracing::warn!(%node, "a Redis command was refused: {command} from the client {client} got \"{error}\". \
+            Further errors of this kind are only counted, in `resp_refused`");
         if kinds == MAX_KINDS {
             tracing::warn!(%node, "{MAX_KINDS} kinds of refused Redis commands were logged; further kinds are only counted, in `resp_refused`");
         }

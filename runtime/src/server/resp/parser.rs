@@ -127,7 +127,7 @@ impl Requests {
             // Redis ignores an array with a zero or negative length.
             self.missing = usize::try_from(count).unwrap_or(0);
             if self.missing > bounds.words {
-                return Err(format!("invalid multibulk length: at most {} words {}", bounds.words, bounds.name));
+                return Err(format!("invalid multibulk length: at most {} arguments {}", bounds.words, bounds.name));
             }
             self.at = after;
         }
@@ -145,7 +145,7 @@ impl Requests {
             match self.bytes.get(to..to + 2) {
                 None => return Ok(false),
                 Some(b"\r\n") => self.words.push(from..to),
-                Some(_) => return Err("a bulk string is longer than its length says".to_owned()),
+                Some(_) => return Err("a bulk string is longer than its declared length".to_owned()),
             }
             self.at = to + 2;
             self.missing -= 1;

@@ -100,7 +100,7 @@ impl Replies {
     #[inline]
     fn check_room(&self, bytes: usize) -> Outcome {
         if self.output.len() + bytes > MAX_REPLY_BYTES {
-            return Err("ERR the reply is over the limit of 512 MiB; ask for less at a time".into());
+            return Err("ERR the reply is over the limit of 512 MiB; request less at a time".into());
         }
         Ok(())
     }

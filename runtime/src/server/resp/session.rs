@@ -326,14 +326,14 @@ impl Session {
             Run::Read(_) => return self.read(command, args, state, now),
             Run::Write(write) => write(self.call(command, state, now), args),
             Run::Local(run) => run(self, args),
-            Run::Alone(_) => unreachable!("neither a slice nor a transaction takes such a command"),
+            Run::Alone(_) => unreachable!("a command that runs alone is never part of a batch or a transaction"),
         };
         self.settle(command.name.as_bytes(), mark, outcome);
     }
 
     #[inline]
     fn read(&mut self, command: &Command, args: Args<'_>, state: &State, now: WallMs) {
-        let Run::Read(read) = command.run else { unreachable!("the caller has looked") };
+        let Run::Read(read) = command.run else { unreachable!("the caller checked that this is a read command") };
         let mark = self.out.mark();
         let outcome = read(self.call(command, state, now), args);
         self.settle(command.name.as_bytes(), mark, outcome);

@@ -64,7 +64,7 @@ impl Orders {
 
 /// Parses a field's value as a score.
 pub(super) fn score_of(value: &[u8]) -> Outcome<i64> {
-    let wrong = "WRONGTYPE Operation against a key holding the wrong kind of value: a sorted set is a hash of whole \
-                 numbers, and this hash has another value";
+    let wrong = "WRONGTYPE Operation against a key holding the wrong kind of value: a sorted set is a hash of \
+        integers, and this hash has a non-integer value";
     integer(value).map_err(|_| wrong.into())
 }

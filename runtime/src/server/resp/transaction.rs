@@ -77,10 +77,10 @@ pub(super) fn queue(session: &mut Session, command: &'static Command, args: Args
     let transaction = session.transaction.get_or_insert_default();
     transaction.bytes += args.iter().map(|arg| size_of::<Box<[u8]>>() + arg.len()).sum::<usize>();
     let refusal = if let Run::Alone(_) = command.run {
-        format!("ERR headcount does not take '{}' inside MULTI; send it by itself", command.name)
+        format!("ERR headcount does not support '{}' inside MULTI; send it separately", command.name)
     } else if transaction.queued.len() >= MAX_QUEUED || transaction.bytes > most_bytes {
         format!(
-            "ERR a transaction has at most {MAX_QUEUED} commands and {most_bytes} bytes; use a pipeline without MULTI"
+            "ERR a transaction is limited to {MAX_QUEUED} commands and {most_bytes} bytes; use a pipeline without MULTI"
         )
     } else {
         if !transaction.is_spoilt {
@@ -140,7 +140,9 @@ fn count_with_expiry(all: &[Queued]) -> Option<HomedCommand> {
 }
 
 fn run_count(session: &mut Session, count: HomedCommand) {
-    let HomedCommand::Count { key, seconds: Some(seconds), .. } = count.clone() else { unreachable!("it is a count") };
+    let HomedCommand::Count { key, seconds: Some(seconds), .. } = count.clone() else {
+        unreachable!("the caller passes an increment with an expiry")
+    };
     session.wait_for(async move |door, out| match door.presence.at_home(count).await {
         Ok(sum) => out.put((sum, true)),
         // As in Redis, an error caused by the key's value fails only the increment.
@@ -156,9 +158,9 @@ fn run_count(session: &mut Session, count: HomedCommand) {
 
 fn mixed(homed: &Command) -> Refusal {
     format!(
-        "EXECABORT Transaction discarded because headcount answers this '{}' at its key's home. It must be the only \
-         command inside MULTI, or a count that is followed by EXPIRE key seconds, without NX or another option. \
-         Use a pipeline without MULTI",
+        "EXECABORT Transaction discarded because headcount executes this '{}' on its key's home node. It must be the \
+         only command inside MULTI, or an increment that is followed by EXPIRE key seconds, without NX or another \
+         option. Use a pipeline without MULTI",
         homed.name
     )
     .into()

@@ -53,7 +53,7 @@ pub trait Asked: Sync {
 
     /// Waits until the given number of nodes have all current data on disk.
     fn save(&self, _nodes: usize) -> impl Future<Output = Result<(), String>> + Send {
-        async { Err("over a Redis, the Redis decides what is on disk".to_owned()) }
+        async { Err("on the Redis backend, persistence is controlled by Redis".to_owned()) }
     }
 
     /// Returns the reply to `STATS`.
@@ -109,7 +109,7 @@ impl Asked for RedisNode {
     }
 
     fn forget(&self, _: &str) -> Result<(), String> {
-        Err("over a Redis no node counts towards a majority".to_owned())
+        Err("on the Redis backend, no node counts towards a majority".to_owned())
     }
 
     fn stats(&self) -> String {
@@ -117,7 +117,8 @@ impl Asked for RedisNode {
     }
 
     fn digest(&self) -> Result<u64, Error> {
-        let message = "a digest compares copies, and over a Redis there is only one; DBSIZE counts the keys of a Redis";
+        let message =
+            "a digest compares replicas, and the Redis backend has none; use DBSIZE on Redis to count its keys";
         Err(Error::Backend { backend: "redis", message: message.to_owned() })
     }
 }
@@ -134,10 +135,10 @@ pub async fn execute<N: Asked>(node: &N, presence: &N::Presence, request: Reques
         Request::Members => node.members().await?,
         Request::Forget(name) => match node.forget(&name) {
             Ok(()) => reply::text(&Reply::Ok),
-            Err(reason) => reply::error(&format!("ERR {} is not written off: {reason}", reply::word(name.as_bytes()))),
+            Err(reason) => reply::error(&format!("ERR cannot forget {}: {reason}", reply::word(name.as_bytes()))),
         },
         Request::Proceed if node.proceed() => reply::text(&Reply::Ok),
-        Request::Proceed => reply::error("ERR this node does not wait for its fleet, so nothing has changed"),
+        Request::Proceed => reply::error("ERR this node is not waiting for more nodes, so nothing has changed"),
         Request::Save(nodes) => match node.save(nodes).await {
             Ok(()) => reply::text(&Reply::Ok),
             Err(reason) => reply::error(&format!("ERR {reason}")),
@@ -147,8 +148,8 @@ pub async fn execute<N: Asked>(node: &N, presence: &N::Presence, request: Reques
         Request::Ping(None) => "PONG\n".to_owned(),
         Request::Ping(Some(words)) => reply::bulk(&words),
         Request::Help => report::HELP.to_owned(),
-        Request::Subscribe(..) | Request::Unsubscribe(..) | Request::Quit => {
-            reply::error("ERR a node does not keep this console open: the program that asks subscribes and quits")
-        }
+        Request::Subscribe(..) | Request::Unsubscribe(..) | Request::Quit => reply::error(
+            "ERR subscriptions and QUIT must be handled by the console client, not sent to the node as commands",
+        ),
     })
 }

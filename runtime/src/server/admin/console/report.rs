@@ -17,16 +17,17 @@ Hashes     HSET key field value.., HGET key field, HGETALL key, HDEL key field..
            HINCRBY key field n, HINCRBYEX key field n seconds
 Lists      RPUSH key value.., LPUSH key value.., RPOP key, LPOP key, LLEN key, LRANGE key start stop,
            BRPOP key.. seconds, BLPOP key.. seconds
-Once       SET key value NX [EX seconds], SETNX key value, GETSET key value, HOMED INCR key (and the other counters)
+Atomic     SET key value NX [EX seconds], SETNX key value, GETSET key value, HOMED INCR key (and the other counters)
 Keys       EXISTS key.., DEL key.., EXPIRE key seconds, PERSIST key, TTL key
 Topics     SUBSCRIBE topic.., PSUBSCRIBE pattern.., UNSUBSCRIBE [topic..], PUNSUBSCRIBE [pattern..],
            PUBLISH topic message, CHANNELS [pattern]
-Presence   OWNED command..   the same command, but its rows leave with this node
-Cluster    MEMBERS, FORGET name (of a node that will not come back), STATS, DIGEST, PING [message],
-           PROCEED (a node that waits for its fleet goes on without it),
-           SAVE [nodes] (waits until this node, or so many, have all writes on disk)
-Console    HELP, QUIT (ends it; a node's own console makes the node leave, as Ctrl-D does on a terminal, even while a pop waits)
-Quote values with blanks: \"hello all\" with \\n \\t \\xHH \\\" inside, or 'single quotes'.
+Presence   OWNED command..   the same command, but its entries are removed when this node leaves
+Cluster    MEMBERS, FORGET name (removes a node that will not return), STATS, DIGEST, PING [message],
+           PROCEED (stops waiting for the startup quorum),
+           SAVE [nodes] (waits until this node, or that many nodes, have all writes on disk)
+Console    HELP, QUIT (closes the console; on a node's own console the node also leaves, as with Ctrl-D on a
+           terminal, even during a blocking pop)
+Quote values with spaces: \"hello all\" with \\n \\t \\xHH \\\" inside, or 'single quotes'.
 ";
 
 /// Formats one line per member, this node first, and one per departed node that the cluster still counts or awaits.
@@ -50,11 +51,11 @@ pub fn members(
         // Writing to a `String` cannot fail.
         let _ = writeln!(text, "{}  {}", begin(&other.member, other.state), details(other));
     }
-    let counted = given_up.iter().map(|node| (node, "counts towards the majority until it is back, or for a day"));
+    let counted = given_up.iter().map(|node| (node, "counts towards the majority until it returns, or for a day"));
     let awaited = absent_disks.iter().filter(|node| !given_up.contains(node));
-    for (node, why) in counted.chain(awaited.map(|node| (node, "its file may have later writes"))) {
+    for (node, why) in counted.chain(awaited.map(|node| (node, "its data file may have newer writes"))) {
         let (node, nowhere) = (node.whole(), "-");
-        let _ = writeln!(text, "{node:name$}  {nowhere:addr$}  gone  {why}; FORGET writes it off");
+        let _ = writeln!(text, "{node:name$}  {nowhere:addr$}  gone  {why}; FORGET removes it");
     }
     text
 }
@@ -142,8 +143,8 @@ mod tests {
         assert_eq!(
             members(&(member("a", 7946), false), &[], &given_up, &given_up),
             format!(
-                "a      127.0.0.1:7946  up    incarnation 1f  (this node)  version {VERSION}\n\
-                 pod-1  -               gone  counts towards the majority until it is back, or for a day; FORGET writes it off\n"
+                "a      127.0.0.1:7946  up    incarnation 1f  (this node)  version {VERSION}\npod-1  -               \
+                 gone  counts towards the majority until it returns, or for a day; FORGET removes it\n"
             )
         );
     }

@@ -50,7 +50,7 @@ impl Session {
         let answer = match Request::parse(&words) {
             Ok(request) if request.needs_ready() && !self.node.is_ready() => {
                 let why = self.node.shortfall().map_or_else(|| "is still joining".to_owned(), |it| it.to_string());
-                return reply::error(&format!("LOADING this node {why}; ask a node that is ready"));
+                return reply::error(&format!("LOADING this node {why}; use a node that is ready"));
             }
             Ok(request) => self.execute(request).await,
             Err(error) => Err(error),

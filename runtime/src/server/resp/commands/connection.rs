@@ -78,7 +78,7 @@ fn log_in(session: &mut Session, user: &[u8], password: &[u8]) -> Outcome {
 pub(super) fn acl(session: &mut Session, args: Args<'_>) -> Outcome {
     match args {
         [what] if what.eq_ignore_ascii_case(b"whoami") => session.out.put(session.client.about.lock().user.as_str()),
-        _ => Err(Refusal::subcommand("ACL", args[0], "WHOAMI; users are the setting resp.users")),
+        _ => Err(Refusal::subcommand("ACL", args[0], "WHOAMI; configure users with the setting resp.users")),
     }
 }
 

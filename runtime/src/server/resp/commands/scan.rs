@@ -55,7 +55,7 @@ fn scan<'a>(call: &Read<'_>, table: Table<'a>, args: Args<'_>) -> Outcome<(Strin
         return Err("ERR a sorted set is a hash in headcount; use TYPE hash".into());
     }
     if cursor != 0 && cursor >> u32::BITS != node {
-        return Err("ERR invalid cursor: it is of another node, or from before a restart; begin again with 0".into());
+        return Err("ERR invalid cursor: it is from another node, or from before a restart; start again with 0".into());
     }
     call.door.limits.check_key(pattern)?;
     let (mut found, next) = table.scan(cursor as u32, count);
@@ -72,7 +72,9 @@ pub(super) fn fits(pattern: &[u8], name: &[u8]) -> bool {
 pub(super) fn draw_options(args: Args<'_>, with: &str) -> Outcome<(i64, bool)> {
     let count = integer(args[0])?;
     if count < 0 && count.unsigned_abs() > MAX_DRAWN {
-        return Err(format!("ERR value is out of range: a command draws at most {MAX_DRAWN} with repetitions").into());
+        return Err(
+            format!("ERR value is out of range: a negative count can return at most {MAX_DRAWN} elements").into()
+        );
     }
     match args {
         [_] => Ok((count, false)),

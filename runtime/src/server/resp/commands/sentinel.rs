@@ -16,7 +16,7 @@ pub(super) fn role(session: &mut Session, _: Args<'_>) -> Outcome {
 
 pub(super) fn sentinel(session: &mut Session, args: Args<'_>) -> Outcome {
     let Session { out, door, client, .. } = session;
-    let me = client.to.ok_or("ERR a Unix socket has no address to tell; ask over TCP")?;
+    let me = client.to.ok_or("ERR a Unix socket has no address to report; connect over TCP")?;
     let (ip, port) = (me.ip().to_canonical().to_string(), me.port().to_string());
     let describe = |out: &mut Replies| {
         let names = ["name", "ip", "port", "flags", "role-reported", "num-slaves", "num-other-sentinels", "quorum"];

@@ -127,7 +127,7 @@ fn port(door: &Door) -> u16 {
 
 pub(super) fn config(session: &mut Session, args: Args<'_>) -> Outcome {
     let (true, patterns @ [_, ..]) = (args[0].eq_ignore_ascii_case(b"get"), &args[1..]) else {
-        return Err(Refusal::subcommand("CONFIG", args[0], "GET; a node reads its settings at its start"));
+        return Err(Refusal::subcommand("CONFIG", args[0], "GET; a node reads its settings only at startup"));
     };
     let door = &session.door;
     let mut settings = lines![

@@ -69,7 +69,9 @@ pub(super) fn zrange(call: Read<'_>, args: Args<'_>, form: Option<(By, bool)>) -
             }
             "rev" if form.is_none() && !is_reversed => is_reversed = true,
             "byscore" if form.is_none() && by == By::Rank => by = By::Score,
-            "bylex" if form.is_none() => return Err("ERR headcount has no BYLEX; read by rank or by score".into()),
+            "bylex" if form.is_none() => {
+                return Err("ERR headcount does not support BYLEX; read by rank or by score".into());
+            }
             _ => return Err(Refusal::SYNTAX),
         }
     }

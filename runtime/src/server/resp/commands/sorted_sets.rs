@@ -57,7 +57,7 @@ impl Flags {
         } else if self.incr && members > 1 {
             "ERR INCR option supports a single increment-element pair"
         } else if self.incr && self.has_condition() {
-            "ERR headcount has no ZADD INCR with NX, XX, GT or LT; use ZINCRBY"
+            "ERR headcount does not support ZADD INCR with NX, XX, GT or LT; use ZINCRBY"
         } else {
             return Ok(());
         };
@@ -120,7 +120,7 @@ fn add_at_home(call: Write<'_>, key: Blob, flags: Flags, members: Vec<(Blob, i64
             let former = match door.presence.at_home(HomedCommand::Edit { key: key.clone(), edit }).await {
                 Ok(former) => former,
                 Err(error) if done == 0 => return Err(error.into()),
-                Err(error) => return Err(format!("ERR ZADD has handled only its first {done} members: {error}").into()),
+                Err(error) => return Err(format!("ERR ZADD processed only its first {done} members: {error}").into()),
             };
             let former = former.value().map(|former| &**former);
             counted += usize::from(only.admits(former) && flags.counts(former, &value));
@@ -164,9 +164,7 @@ fn whole(word: &[u8]) -> Outcome<i64> {
     }
     let score = float(word).ok_or("ERR value is not a valid float")?;
     if score.fract() != 0.0 || score.abs() >= i64::MAX as f64 {
-        return Err(
-            "ERR scores are whole numbers of 64 bits in headcount; use a smaller unit, such as milliseconds".into()
-        );
+        return Err("ERR scores are 64-bit integers in headcount; use a smaller unit, such as milliseconds".into());
     }
     Ok(score as i64)
 }

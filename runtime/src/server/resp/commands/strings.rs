@@ -133,7 +133,7 @@ pub(super) fn getdel(call: Write<'_>, args: Args<'_>) -> Outcome {
 /// `DELEX key IFEQ value`, of Redis 8.4: it releases a lock without Lua.
 pub(super) fn delex(call: Write<'_>, args: Args<'_>) -> Outcome {
     if !args[1].eq_ignore_ascii_case(b"ifeq") {
-        return Err("ERR syntax error: headcount has DELEX key IFEQ value".into());
+        return Err("ERR syntax error: headcount supports only DELEX key IFEQ value".into());
     }
     let (key, expected) = (args[0].into(), Some(args[2].into()));
     call.at_home(HomedCommand::CompareAndSet { key, expected, new: None, seconds: None }, Replies::put)

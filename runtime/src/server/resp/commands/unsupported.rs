@@ -10,10 +10,10 @@ use crate::server::resp::error_log::BEFORE_ARGUMENTS;
 const ABSENT: &[(&str, &str)] = &[
     (
         "eval* script fcall* function",
-        "headcount runs no Lua. For a lock use SET key token NX PX ms, renew it with SET key token IFEQ token PX ms, \
-         and release it with DELEX key IFEQ token. For a rate limit use INCR and EXPIRE inside MULTI",
+        "headcount does not run Lua. For a lock use SET key token NX PX ms, renew it with SET key token IFEQ token PX \
+         ms, and release it with DELEX key IFEQ token. For a rate limit use INCR and EXPIRE inside MULTI",
     ),
-    ("watch", "other nodes write at the same time. Use SET key new IFEQ old, which the key's home answers"),
+    ("watch", "other nodes write concurrently. Use SET key new IFEQ old, which runs atomically on the key's home node"),
     (
         "xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread* xrevrange xsetid xtrim",
         "headcount has no streams. Use RPUSH and BLPOP for a queue, or PUBLISH",
@@ -21,33 +21,33 @@ const ABSENT: &[(&str, &str)] = &[
     ("move swapdb", "headcount has one database. Give the keys a prefix"),
     (
         "rename* copy smove msetnx lmove blmove rpoplpush brpoplpush",
-        "two keys have two homes, so no step can change both at once. Use two commands",
+        "two keys can have different home nodes, so they cannot be changed atomically. Use two commands",
     ),
-    ("incrbyfloat hincrbyfloat", "counters are whole numbers. Count in a smaller unit with INCRBY or HINCRBY"),
+    ("incrbyfloat hincrbyfloat", "counters are integers. Count in a smaller unit with INCRBY or HINCRBY"),
     ("lset linsert", "a list grows only at its ends. Use a hash, or a sorted set"),
     (
         "zunion* zinter* zdiff* zrangestore zlexcount zrangebylex zrevrangebylex zremrangebylex sort sort_ro",
         "a sorted set is read by rank or score, one key at a time. Use ZRANGE",
     ),
-    ("zmpop bzmpop bzpopmin bzpopmax", "only lists block. Use ZPOPMIN or ZPOPMAX, or a list with BLPOP"),
+    ("zmpop bzmpop bzpopmin bzpopmax", "only list commands can block. Use ZPOPMIN or ZPOPMAX, or a list with BLPOP"),
     (
         "setbit getbit bitcount bitpos bitop bitfield* pfadd pfcount pfmerge",
         "headcount has no bitmaps and no HyperLogLog. Use a set",
     ),
     (
         "geo* json.* ft.* ts.* bf.* module lcs",
-        "headcount has strings, hashes, sets, lists and sorted sets. Keep a Redis for this",
+        "headcount has strings, hashes, sets, lists and sorted sets. Use Redis for this",
     ),
     ("hexpire* hpexpire* httl hpttl hpersist hgetex hsetex", "only whole keys expire. Use a key for each field"),
     (
         "dump restore migrate sync psync replicaof slaveof failover",
-        "nodes replicate by themselves. Copy a Redis with `headcount import`",
+        "nodes replicate automatically. Copy data from Redis with `headcount import`",
     ),
-    ("bgsave bgrewriteaof lastsave", "a node with data_dir writes its file by itself. SAVE waits for it"),
-    ("shutdown", "a node leaves on SIGTERM"),
+    ("bgsave bgrewriteaof lastsave", "a node with data_dir writes its data file automatically. SAVE waits for it"),
+    ("shutdown", "send SIGTERM to stop a node"),
     (
         "monitor debug object memory slowlog latency stats members",
-        "use INFO, the node's page, or `headcount ask ADDRESS STATS` with the address of `listen`",
+        "use INFO, the dashboard, or `headcount ask ADDRESS STATS` with the address of `listen`",
     ),
 ];
 

@@ -52,10 +52,13 @@ impl Entrance {
         let tls = Tls::load(&node, settings)?.map(|tls| door.node.resp.tls.get_or_init(|| tls));
         let tcp = (!addrs.is_empty()).then(|| crate::server::tcp::listen_at_first(addrs)).transpose();
         let tcp = tcp.map_err(|why| {
-            failed("resp.listen", format!("this node cannot listen at {}: {why}; a Redis may have the port", addrs[0]))
+            failed(
+                "resp.listen",
+                format!("this node cannot listen on {}: {why}; a Redis server may be using the port", addrs[0]),
+            )
         })?;
         let unix = settings.unix_socket.as_deref().map(|path| {
-            let cannot = |why| format!("this node cannot listen at {}: {why}", path.display());
+            let cannot = |why| format!("this node cannot listen on {}: {why}", path.display());
             UnixSocket::bind(path).map_err(|why| failed("resp.unix_socket", cannot(why)))
         });
         let unix = unix.transpose()?;
@@ -63,15 +66,15 @@ impl Entrance {
         let scheme = if tls.is_some() { "rediss" } else { "redis" };
         let places = address.map(|address| format!("{scheme}://{address}")).into_iter();
         for place in places.chain(settings.unix_socket.iter().map(|path| format!("unix://{}", path.display()))) {
-            tracing::info!(%node, "Redis clients are answered at {place}");
+            tracing::info!(%node, "listening for Redis clients on {place}");
         }
         address.inspect(|address| _ = door.node.resp.address.set(*address));
         let seats = unix::make_room(settings.max_connections);
         if seats < settings.max_connections {
             tracing::warn!(
                 %node,
-                "the limit of open files leaves room for only {seats} Redis clients; raise it (`ulimit -n`, \
-                 LimitNOFILE), or lower `resp.max_connections`"
+                "the open file limit allows only {seats} Redis clients; raise it (`ulimit -n`, LimitNOFILE), or lower \
+                 `resp.max_connections`"
             );
         }
         let threads = (std::thread::available_parallelism().map_or(1, NonZeroUsize::get) / 2).max(1);
@@ -81,7 +84,7 @@ impl Entrance {
     pub(super) async fn admit(mut self) {
         loop {
             if let Err(error) = self.accept().await.and_then(|accepted| self.seat(accepted)) {
-                self.door.note_dropped("a client", &format!("could not be taken: {error}"));
+                self.door.note_dropped("a client", &format!("could not be accepted: {error}"));
                 // If file descriptors have run out, an immediate retry would fail too.
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
@@ -106,7 +109,7 @@ impl Entrance {
         let client = Client::new(self.door.clients.next_id(), from, to, self.door.settings.max_unread_bytes);
         let tls = self.door.node.resp.tls.get().map(Tls::acceptor);
         let Ok(seat) = Arc::clone(&self.seats).try_acquire_owned() else {
-            self.door.note_dropped(&client.from(), "found no room (resp.max_connections)");
+            self.door.note_dropped(&client.from(), "exceeded the connection limit (resp.max_connections)");
             let _ = match &mut accepted {
                 Accepted::Tcp(_) if tls.is_some() => Ok(()),
                 Accepted::Tcp(stream) => stream.write_all(FULL),
@@ -125,7 +128,7 @@ impl Entrance {
             match accepted.open(tls).await {
                 Ok(stream) => serve(stream, entered).await,
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {} // a probe of the port
-                Err(error) => door.note_dropped(&entered.from(), &format!("could not begin: {error}")),
+                Err(error) => door.note_dropped(&entered.from(), &format!("failed during connection setup: {error}")),
             }
             drop(seat);
         });
@@ -145,7 +148,7 @@ impl Accepted {
         let Some(tls) = tls else { return Ok(Box::new(stream)) };
         let stream = tokio::time::timeout(PATIENCE, Box::pin(tls.accept(stream))).await?;
         Ok(Box::new(stream.map_err(|error| {
-            io::Error::new(error.kind(), format!("this port takes only TLS, and the handshake failed: {error}"))
+            io::Error::new(error.kind(), format!("this port accepts only TLS, and the handshake failed: {error}"))
         })?))
     }
 }
