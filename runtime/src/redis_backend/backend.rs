@@ -121,7 +121,7 @@ impl Backend {
             Ok(Ok(outcome)) => outcome.map_err(|fault| self.error(fault)),
             Ok(Err(_)) => Err(Error::Closed),
             Err(_) => {
-                let why = "the connection for messages is lost, or the Redis does not answer on it".into();
+                let why = "the pub/sub connection was lost, or Redis is not responding on it".into();
                 Err(self.error(Fault::Unreachable { why, waited: self.timeouts.command }))
             }
         }
@@ -194,7 +194,7 @@ impl Backend {
                 None => {}
             }
             if !matches!(timeout_at(deadline, met.changed()).await, Ok(Ok(()))) {
-                let why = "this node has not checked its lease over the new connection yet".into();
+                let why = "this node has not yet verified its lease on the new connection".into();
                 return Err(Fault::Unreachable { why, waited: self.timeouts.command });
             }
         }
@@ -234,7 +234,7 @@ impl Backend {
 
     /// Marks the lease of `origin` as lost and triggers a heartbeat.
     fn suspect(&self, origin: &str) {
-        let lost = Holding::Lost { why: "it had expired, and the node is taking another one".into() };
+        let lost = Holding::Lost { why: "it expired, and the node is acquiring a new one".into() };
         self.holding.send_if_modified(|holding| {
             let suspected = matches!(holding, Holding::Held { origin: held } if held == origin);
             if suspected {

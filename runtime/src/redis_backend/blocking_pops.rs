@@ -261,7 +261,8 @@ impl Pop {
             }
         }
         tracing::warn!(
-            "a blocking pop's connection stays silent and is given up; an element that Redis has handed over on it is lost"
+            "the connection of a blocking pop is not responding and is being closed; any element that Redis has sent \
+             on it is lost"
         );
         None
     }
@@ -285,7 +286,8 @@ impl Pop {
         while let Err(fault) = self.link.ask(&push).await {
             if !fault.may_be_repeated() || self.backend.strong_count() == 0 {
                 let key = key.escape_ascii();
-                return tracing::error!(?fault, %key, "a blocking pop took an element after its caller had gone, and could not put it back");
+                return tracing::error!(?fault, %key, "a blocking pop removed an element after its caller had \
+                    cancelled, and could not push it back");
             }
             tokio::time::sleep(pause.next()).await;
         }

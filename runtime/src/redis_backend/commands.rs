@@ -60,7 +60,8 @@ impl RedisPresence {
         match self.ack {
             Ack::Local => Ok(backend),
             ack @ (Ack::Peers(_) | Ack::Majority | Ack::All) => Err(error::backend(format!(
-                "only the Redis has what is written there, so no peer can confirm a write as Ack::{ack:?} asks; use Ack::Local, or a cluster of nodes"
+                "writes are stored only in Redis, so no peer can acknowledge them as Ack::{ack:?} requires; use \
+                 Ack::Local, or the cluster backend"
             ))),
         }
     }
@@ -247,8 +248,8 @@ impl RedisPresence {
         backend.limits.check_values(command, values)?;
         if self.scope.belongs != Belongs::Everybody {
             return Err(error::backend(
-                "an element of a list cannot belong to a node or a session there, because a Redis does not tell equal elements apart; \
-                 use a handle of shared rows, or a set or a hash",
+                "list elements cannot be owned by a node or a session on the Redis backend, because Redis cannot \
+                 distinguish equal elements; use a handle that writes shared entries, or use a set or a hash",
             ));
         }
         let mut push = self.command(command, key);

@@ -127,7 +127,7 @@ impl Dialer {
             ConnectionAddr::TcpTls { insecure: true, .. } => {
                 return Err(io::Error::new(
                     ErrorKind::Unsupported,
-                    "certificates are always checked; leave `#insecure` out",
+                    "certificates are always verified; remove `#insecure`",
                 ));
             }
             ConnectionAddr::TcpTls { .. } => Way::Tls(connector(roots)?),
@@ -183,7 +183,10 @@ impl Dialer {
             #[cfg(unix)]
             ConnectionAddr::Unix(path) => return Ok(Box::new(tokio::net::UnixStream::connect(path).await?)),
             other => {
-                return Err(io::Error::new(ErrorKind::Unsupported, format!("{other} is no address for this system")));
+                return Err(io::Error::new(
+                    ErrorKind::Unsupported,
+                    format!("the address {other} is not supported on this system"),
+                ));
             }
         };
         let stream = TcpStream::connect((host.as_str(), port)).await?;

@@ -224,10 +224,10 @@ pub(super) async fn first_connection(dialer: &Dialer, wait: Duration) -> Result<
         match dialer.open().await {
             Ok(connection) => return Ok(connection),
             Err(error) if is_final(&error) || Instant::now() >= until => return Err(error),
-            Err(error) if is_told => tracing::debug!(%error, "the Redis cannot be reached yet"),
+            Err(error) if is_told => tracing::debug!(%error, "Redis cannot be reached yet"),
             Err(error) => {
                 is_told = true;
-                tracing::warn!(%error, "the Redis cannot be reached yet; trying again for {wait:?}");
+                tracing::warn!(%error, "Redis cannot be reached yet; retrying for {wait:?}");
             }
         }
         tokio::time::sleep_until(until.min(Instant::now() + pause.next())).await;
@@ -286,14 +286,14 @@ impl Mender {
             match self.dialer.open().await {
                 Ok(connection) => {
                     if is_told {
-                        tracing::info!("connected to the Redis again");
+                        tracing::info!("reconnected to Redis");
                     }
                     return self.use_from_now_on(connection);
                 }
                 Err(error) => why = error.to_string(),
             }
             if !std::mem::replace(&mut is_told, true) {
-                tracing::warn!(why, "the connection to the Redis is lost; this node tries to connect until it can");
+                tracing::warn!(why, "the connection to Redis was lost; this node keeps trying to reconnect");
             }
             tokio::time::sleep(pause.next()).await;
         }
@@ -304,8 +304,8 @@ impl Mender {
         let mut pause = search.map_or_else(
             || {
                 tracing::warn!(
-                    "the Redis refuses writes because it is a replica, perhaps since a failover; this node connects again until the address \
-                     leads to a primary"
+                    "Redis refuses writes because it is a replica, possibly after a failover; this node keeps \
+                     reconnecting until the address points to a primary"
                 );
                 Pause::new()
             },
@@ -315,7 +315,7 @@ impl Mender {
         match self.dialer.open().await {
             Ok(connection) => self.use_from_now_on(connection),
             // The next rejected write triggers another attempt.
-            Err(error) => tracing::debug!(%error, "the address of the Redis cannot be reached"),
+            Err(error) => tracing::debug!(%error, "the Redis address cannot be reached"),
         }
         self.search = Some((Instant::now(), pause));
         if let Some(companion) = &self.companion {

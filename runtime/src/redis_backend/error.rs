@@ -73,21 +73,21 @@ impl Fault {
     pub(super) fn into_error(self, address: &str) -> Error {
         let message = match self {
             Self::Unreachable { why, waited } => format!(
-                "there was no connection to {address} within {waited:?}, so the command was not sent: {why}; this node keeps trying to \
-                 connect; check that the Redis runs and can be reached from here"
+                "there was no connection to {address} within {waited:?}, so the command was not sent: {why}; this node \
+                 keeps trying to connect; check that Redis is running and reachable from this machine"
             ),
             Self::Lost(why) => format!(
-                "the connection to {address} was lost ({why}); the Redis may or may not have carried out the command; this node connects \
-                 again by itself; read what is stored before you repeat a command that must not happen twice"
+                "the connection to {address} was lost ({why}); Redis may or may not have executed the command; this \
+                 node reconnects automatically; check the stored data before you retry a command that is not idempotent"
             ),
             Self::Silent { waited } => format!(
-                "{address} has not answered within {waited:?} (command_timeout); it may have carried out the command, or may still do so; \
-                 look for slow commands there (SLOWLOG GET), or raise the timeout"
+                "{address} did not reply within {waited:?} (command_timeout); it may have executed the command, or may \
+                 still do so; look for slow commands (SLOWLOG GET), or raise the timeout"
             ),
             Self::Refused { code, detail } => return refused(&code, &detail, address),
-            Self::Strange(what) => format!(
-                "{address} gave an answer that headcount does not understand: {what}; is it a Redis of version 6.2 or later?"
-            ),
+            Self::Strange(what) => {
+                format!("{address} sent an unexpected reply: {what}; check that it is Redis 6.2 or later")
+            }
             Self::NameInUse(why) => why,
         };
         backend(message)
@@ -109,28 +109,29 @@ pub(super) fn backend(message: impl Into<String>) -> Error {
     Error::Backend { backend: BACKEND, message: message.into() }
 }
 
-const OF_A_CLUSTER: &str = "it is a node of a Redis Cluster, whose protocol headcount does not speak; give the address of a single Redis, or of a \
-                            proxy that hides the cluster";
+const OF_A_CLUSTER: &str = "it is a node of a Redis Cluster, which headcount does not support; use the address of a \
+    standalone Redis, or of a proxy that hides the cluster";
 
 fn refused(code: &str, detail: &str, address: &str) -> Error {
     let says = |what: &str| detail.contains(what);
     let advice = match code {
         _ if says("hash value is not an integer") => return Error::HashValueNotAnInteger,
         _ if says("value is not an integer or out of range") => return Error::NotAnInteger,
-        _ if says("DB index is out of range") => "it has fewer databases; its setting `databases` says how many",
+        _ if says("DB index is out of range") => "it has fewer databases; see its `databases` setting",
         _ if says("increment or decrement would overflow") => return Error::Overflow,
         _ if says("SELECT is not allowed in cluster mode") => OF_A_CLUSTER,
         "MOVED" | "ASK" | "CLUSTERDOWN" | "CROSSSLOT" => OF_A_CLUSTER,
-        "NOAUTH" | "WRONGPASS" | "NOPERM" => "check user and password, and what its ACL lets the user do",
+        "NOAUTH" | "WRONGPASS" | "NOPERM" => "check the user and password, and the user's ACL permissions",
         "READONLY" => {
-            "it is a replica; give the address of the primary. After a failover this node connects again until the address leads to a primary"
+            "it is a replica; use the address of the primary. After a failover this node keeps reconnecting until the \
+             address points to a primary"
         }
-        "OOM" => "it has reached its maxmemory; removals and reads go on",
-        "MISCONF" => "it cannot save to its disk and takes no writes until it can; see its log",
-        "LOADING" | "BUSY" | "TRYAGAIN" | "MASTERDOWN" => "it cannot serve now; try again later",
-        _ => "the command was not carried out",
+        "OOM" => "it has reached its maxmemory; deletions and reads still work",
+        "MISCONF" => "it cannot save to its disk and rejects writes until it can; see its log",
+        "LOADING" | "BUSY" | "TRYAGAIN" | "MASTERDOWN" => "it is temporarily unavailable; try again later",
+        _ => "the command was not executed",
     };
-    backend(format!("{address} refuses: {code} {detail}; {advice}"))
+    backend(format!("{address} returned an error: {code} {detail}; {advice}"))
 }
 
 /// Whether a connection error is permanent, so that retrying is useless until the configuration changes.
@@ -152,7 +153,7 @@ pub(super) fn wrong_type(key: &[u8], found: &str, needed: Type) -> Error {
         "set" => Type::Set,
         "hash" => Type::Hash,
         "list" => Type::List,
-        "none" => return Error::ForeignType { key, found: "value that was gone a moment later".into(), needed },
+        "none" => return Error::ForeignType { key, found: "value that has since been deleted".into(), needed },
         other => return Error::ForeignType { key, found: other.to_owned(), needed },
     };
     Error::WrongType { key, found, needed }

@@ -143,7 +143,7 @@ impl Keeper {
         match answer.as_slice() {
             [Value::Int(1), _] => Ok(None),
             [_, till] => Ok(Some(format!("{till:?}"))),
-            _ => Err(Fault::Strange("to a lease".into())),
+            _ => Err(Fault::Strange("in response to a lease request".into())),
         }
     }
 
@@ -186,7 +186,8 @@ impl Keeper {
                         self.ended.insert(session);
                         let Some(backend) = backend.upgrade() else { return false };
                         if let Err(fault) = self.release(&backend, until).await {
-                            tracing::debug!(?fault, "rows of ended sessions wait for the next heartbeat");
+                            tracing::debug!(?fault, "removing the entries of ended sessions is deferred to the next \
+                                heartbeat");
                         }
                     }
                 }
@@ -218,7 +219,7 @@ impl Keeper {
             self.sweep(backend, next).await
         };
         if let Err(fault) = done.await {
-            tracing::debug!(?fault, "rows without an owner wait for the next heartbeat");
+            tracing::debug!(?fault, "removing orphaned entries is deferred to the next heartbeat");
         }
         true
     }
@@ -227,12 +228,12 @@ impl Keeper {
     fn tell(&mut self, backend: &Backend, fault: Option<&Fault>) {
         let was_told = std::mem::replace(&mut self.is_told, fault.is_some());
         match fault.cloned().map(|fault| backend.error(fault)) {
-            None if was_told => tracing::info!(name = backend.name, "the lease of this node is renewed again"),
+            None if was_told => tracing::info!(name = backend.name, "renewal of this node's lease has resumed"),
             None => {}
             Some(error) if was_told => tracing::debug!(%error, "the lease could not be renewed"),
             Some(error) => tracing::warn!(
                 name = backend.name,
-                "the lease of this node could not be renewed; the next heartbeat tries again: {error}"
+                "the lease of this node could not be renewed; retrying at the next heartbeat: {error}"
             ),
         }
     }
@@ -263,7 +264,7 @@ impl Keeper {
         if renewal.is_alive {
             renewal.note(&mut backend.belongings.lock())?;
         } else {
-            lose(backend, "it had expired, and the node is taking another one".into());
+            lose(backend, "it expired, and the node is acquiring a new one".into());
         }
         backend.met.send_replace(Met { number, refusal: None });
         if !renewal.is_alive {
@@ -279,7 +280,7 @@ impl Keeper {
             changed
         });
         if is_regained && backend.belongings.lock().origins().len() > 1 {
-            tracing::info!(name = backend.name, "this node owns its rows again");
+            tracing::info!(name = backend.name, "this node has restored its ephemeral entries");
         }
         Ok(true)
     }
@@ -304,13 +305,15 @@ impl Keeper {
         // Log the loss only on the first attempt. Later attempts log why the lease was not granted.
         if self.drawn.is_none() {
             let why = if is_other_data {
-                "the Redis was restarted, lost data, or came back with older data"
+                "Redis was restarted, lost data, or came back with older data"
             } else {
-                "this node did not renew it in time, because this process, the Redis or the network between them stood still, or the Redis lost its record"
+                "this node did not renew it in time, because this process, Redis or the network between them stalled, \
+                 or Redis lost its record"
             };
             tracing::warn!(
                 name = backend.name,
-                "the lease of this node is lost: {why}; this node takes another one and writes again what it owned"
+                "the lease of this node was lost: {why}; this node is acquiring a new one and rewriting its ephemeral \
+                 entries"
             );
         }
         let origin = self.drawn.get_or_insert_with(new_origin).clone();
@@ -366,7 +369,8 @@ impl Keeper {
                     rows = in_the_way.len(),
                     ?key,
                     ?why,
-                    "rows that this node owned are not written again, because their keys hold something else now; it owns them no more (the first is shown)"
+                    "some ephemeral entries of this node were not restored, because their keys now hold something \
+                     else; it no longer owns them (the first is shown)"
                 );
             }
         }
@@ -489,18 +493,22 @@ pub(super) async fn leave(backend: &Backend) -> Result<(), Error> {
 /// The error for a leave that timed out, which says what remains and when it will be removed.
 fn left_behind(of: &Backend, has_ended: bool, why: Option<Error>) -> Error {
     let when = if has_ended {
-        "the other nodes remove them with their next heartbeats, or the next node that starts does"
+        "the other nodes remove them at their next heartbeats, or else the next node that starts does"
     } else {
-        "they go when its lease ends"
+        "they are removed when its lease expires"
     };
-    let why =
-        why.map_or_else(|| "the time to leave was over before all were removed".to_owned(), |error| error.to_string());
-    backend(format!("some of the {} rows of {} may still be there: {why}; {when}", of.belongings.lock().len(), of.name))
+    let why = why
+        .map_or_else(|| "the graceful leave timed out before all were removed".to_owned(), |error| error.to_string());
+    backend(format!(
+        "some of the {} ephemeral entries of {} may remain: {why}; {when}",
+        of.belongings.lock().len(),
+        of.name
+    ))
 }
 
 fn name_in_use(on: &Backend) -> String {
     format!(
-        "another live process has the name {} on {}; give one of the two another name (`RedisBuilder::name`)",
+        "another live process has the name {} on {}; give each node a unique name (`RedisBuilder::name`)",
         on.name, on.address
     )
 }

@@ -91,7 +91,7 @@ async fn keep_asking(backend: Weak<Backend>, roll: Arc<Roll>, beat: Duration) {
         let Some(backend) = backend.upgrade() else { return };
         match members::ask(&backend).await {
             Ok(members) => roll.note(members),
-            Err(fault) => tracing::debug!(?fault, "the members cannot be read from the Redis now"),
+            Err(fault) => tracing::debug!(?fault, "the members cannot be read from Redis at the moment"),
         }
     }
 }

@@ -240,17 +240,21 @@ impl RedisBuilder {
         }
         let roots = self.root_certificates.as_deref();
         if roots.is_some_and(|pem| !pem.windows(BEGIN.len()).any(|words| words == BEGIN)) {
-            return Err(backend("its root certificates have no certificate in PEM (-----BEGIN CERTIFICATE-----)"));
+            return Err(backend(
+                "its root certificates contain no certificate in PEM format (-----BEGIN CERTIFICATE-----)",
+            ));
         }
         if self.host.as_deref().is_some_and(|host| !is_host(host)) {
             return Err(backend(
-                "its `host` is no name and no address; write it without a port, a user or a password, which have settings of their own",
+                "its `host` is not a valid host name or IP address; omit the port, user and password, which have their \
+                 own settings",
             ));
         }
         let info = self.connection_info().map_err(|error| {
             backend(format!(
-                "its address cannot be used: {error}; it is written redis://user:password@host:port/database, and in a password `#` is %23, `/` \
-                 %2F, `?` %3F, `@` %40 and `%` %25; or give the password by itself (`password`)"
+                "its address cannot be used: {error}; the format is redis://user:password@host:port/database, and in a \
+                 password `#` is %23, `/` %2F, `?` %3F, `@` %40 and `%` %25; or set the password separately \
+                 (`password`)"
             ))
         })?;
         let data = Dialer::to(info, roots, self.timeouts.connect);
@@ -310,12 +314,12 @@ fn is_host(text: &str) -> bool {
 pub(super) fn not_connected(address: &str, error: &redis::RedisError) -> Error {
     if error.is_io_error() {
         return backend(format!(
-            "{address} cannot be reached: {error}; start it, check the address (`rediss://` is TLS, `redis://` is not), or let \
-             `wait_for_redis` wait for it"
+            "{address} cannot be reached: {error}; start it, check the address (`rediss://` is TLS, `redis://` is \
+             not), or set `wait_for_redis` to wait for it"
         ));
     }
     if error.kind() == redis::ErrorKind::AuthenticationFailed {
-        return backend(format!("{address} refuses user or password: {error}"));
+        return backend(format!("{address} rejected the user or password: {error}"));
     }
     Fault::of(error).into_error(address)
 }

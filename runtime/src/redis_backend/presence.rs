@@ -79,7 +79,7 @@ impl RedisPresence {
 
     pub(super) async fn connect(options: RedisBuilder, dialers: Dialers) -> Result<Self> {
         let place = dialers.data.place();
-        let address = format!("the Redis at {place}");
+        let address = format!("Redis at {place}");
         let limits = options.limits.clone().unwrap_or_else(default_limits);
         let timeouts = options.timeouts;
         let linked = |dialer, companion| {
@@ -96,7 +96,7 @@ impl RedisPresence {
         let link = linked(dialers.data.clone(), publishing.clone()).await?;
         survey(&link, &address, &dialers.data, &options.key_prefix).await?;
         let (ended, ends) = mpsc::unbounded_channel();
-        let none_yet = Holding::Lost { why: "the node has not taken one yet".into() };
+        let none_yet = Holding::Lost { why: "the node has not acquired one yet".into() };
         let backend = Arc::new(Backend {
             meta: [&options.key_prefix[..], b"headcount:"].concat(),
             name: options.name.unwrap_or_else(|| format!("node-{:016x}", super::random::<u64>())),
@@ -173,7 +173,7 @@ impl RedisPresence {
     /// The error for an attempt to watch keys, which this backend does not support.
     pub(crate) fn cannot_be_watched(&self) -> Error {
         backend(format!(
-            "{} does not tell what changes there; ask for what is there, or use a cluster of nodes",
+            "{} does not report changes, so keys cannot be watched; poll them, or use the cluster backend",
             self.backend().address
         ))
     }

@@ -129,9 +129,10 @@ impl Wire {
                 Ok((sink, stream)) => {
                     pause = Pause::new();
                     let Err(error) = self.carry(sink, stream, &mut orders).await else { return };
-                    tracing::warn!(%error, "the connection for messages is lost; this node connects again and tells its subscribers of a gap");
+                    tracing::warn!(%error, "the pub/sub connection was lost; this node is reconnecting and notifies \
+                        its subscribers of a gap");
                 }
-                Err(error) => tracing::debug!(%error, "no connection for messages yet"),
+                Err(error) => tracing::debug!(%error, "the pub/sub connection is not established yet"),
             }
             let rest = tokio::time::sleep(pause.next());
             tokio::pin!(rest);
@@ -160,7 +161,8 @@ impl Wire {
         let mut refused = BTreeMap::new();
         for name in &names {
             if let Err(fault) = self.subscribe(&mut sink, name).await? {
-                tracing::warn!(topic = ?name.1, ?fault, "subscribers hear nothing of this topic, because the Redis's ACL does not allow it");
+                tracing::warn!(topic = ?name.1, ?fault, "subscribers receive no messages on this topic, because the \
+                    Redis ACL does not allow it");
                 refused.insert(name.clone(), fault);
             }
         }

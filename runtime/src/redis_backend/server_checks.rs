@@ -15,8 +15,8 @@ use super::reply;
 pub(super) async fn survey(link: &Link, address: &str, dialer: &Dialer, prefix: &[u8]) -> Result<(), Error> {
     if dialer.database() != 0 && prefix.is_empty() {
         tracing::warn!(
-            "{address} has topics that are the same in all of its databases, so programs in other databases hear what this node publishes in database {}; \
-             set `key_prefix` to separate them",
+            "{address} shares its topics between all databases, so clients of other databases receive what this node \
+             publishes in database {}; set `key_prefix` to separate them",
             dialer.database()
         );
     }
@@ -25,8 +25,9 @@ pub(super) async fn survey(link: &Link, address: &str, dialer: &Dialer, prefix: 
     refuse_cluster(&info).map_err(|fault| fault.into_error(address))?;
     if let Some(policy) = evicting_policy(&info) {
         tracing::warn!(
-            "{address} may evict any key when its memory is full (maxmemory-policy {policy}), including the leases of nodes, and a live node without \
-             its lease counts as dead; set `maxmemory-policy noeviction` or one of volatile-*, or give headcount a Redis of its own"
+            "{address} may evict any key when its memory is full (maxmemory-policy {policy}), including the leases of \
+             nodes, and a live node without its lease is considered dead; set `maxmemory-policy noeviction` or one of \
+             volatile-*, or give headcount a dedicated Redis"
         );
     }
     Ok(())
@@ -35,7 +36,7 @@ pub(super) async fn survey(link: &Link, address: &str, dialer: &Dialer, prefix: 
 /// Rejects a Redis Cluster node, based on its `INFO` output.
 pub(super) fn refuse_cluster(info: &str) -> Result<(), Fault> {
     if value(info, "cluster_enabled") == Some("1") {
-        return Err(Fault::Refused { code: "MOVED".into(), detail: "it has only a share of the keys".into() });
+        return Err(Fault::Refused { code: "MOVED".into(), detail: "it holds only a subset of the keys".into() });
     }
     Ok(())
 }

@@ -143,7 +143,7 @@ impl Post {
         match listening.and(post.announce().await) {
             Ok(()) => {}
             // Not fatal: an ACL may restrict topics, and a node without rooms or requests does not need these.
-            Err(error) => tracing::warn!("this node hears no rooms and no requests of other nodes: {error}"),
+            Err(error) => tracing::warn!("this node cannot receive room packets or requests from other nodes: {error}"),
         }
         (post, exchange)
     }
@@ -192,7 +192,7 @@ impl Post {
             }
         };
         if timeout(self.backend.limits.subscribe_wait, answered).await.is_err() {
-            tracing::debug!("not every node has said in time that it knows what this one serves");
+            tracing::debug!("not every node confirmed in time that it knows which names this node serves");
         }
         Ok(())
     }
@@ -224,7 +224,7 @@ impl Post {
         };
         let (Head { node, origin, word }, payload) = match envelope::open(&message) {
             Ok(opened) => opened,
-            Err(error) => return tracing::warn!("a message of another node was ignored: {error}"),
+            Err(error) => return tracing::warn!("a message from another node was ignored: {error}"),
         };
         if origin == self.origin {
             return;
@@ -343,7 +343,8 @@ impl Carrier for Post {
         if self.backend.check_open().is_ok()
             && !self.send(&topic_to(peer), Word::Message { topic: REPLIES.to_vec() }, payload, None)
         {
-            tracing::warn!(%peer, "a reply was dropped: the Redis does not keep up with what this node sends (peer_queue_bytes)");
+            tracing::warn!(%peer, "a reply was dropped: Redis cannot keep up with what this node sends \
+                (peer_queue_bytes)");
         }
         Ok(())
     }
@@ -378,7 +379,7 @@ async fn publish(link: Arc<Link>, mut queued: mpsc::UnboundedReceiver<Letter>, o
                 tracing::warn!(
                     messages = letters.len(),
                     ?fault,
-                    "messages to other nodes are lost; they will be told of a gap"
+                    "messages to other nodes were lost; those nodes will be notified of a gap"
                 );
                 outbox.has_lost.store(true, Ordering::Release);
                 letters.clear();

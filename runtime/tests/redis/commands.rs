@@ -71,7 +71,7 @@ async fn what_redis_cannot_promise_is_an_error_that_names_the_backend_and_writes
     }
     assert_eq!(redis.acknowledged(Ack::Local, DEADLINE).incr("n").await, Ok(1));
     let error = redis.owned().rpush("l", "v").await.unwrap_err();
-    assert!(error.to_string().starts_with("ERR redis: an element of a list cannot belong"), "{error}");
+    assert!(error.to_string().starts_with("ERR redis: list elements cannot be owned"), "{error}");
     assert_eq!(redis.exists("l").await, Ok(0));
     assert_eq!(redis.homed().incr("n").await, Ok(2));
 }

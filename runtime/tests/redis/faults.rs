@@ -145,7 +145,7 @@ async fn a_slow_redis_makes_calls_fail_in_time_and_costs_nobody_what_is_owned() 
     b.owned().sadd("lobby", "bob").await.unwrap();
     server.other(&["CLIENT", "PAUSE", "2000", "ALL"]).await;
     let message = message(a.get("k").await.unwrap_err());
-    assert!(message.contains("has not answered within 200ms (command_timeout)"), "{message}");
+    assert!(message.contains("did not reply within 200ms (command_timeout)"), "{message}");
     until("it serves again", || async { a.get("k").await.is_ok() }).await;
     until("both own what they had", || async { a.scard("lobby").await == Ok(2) }).await;
     b.owned().sadd("lobby", "carol").await.unwrap();
@@ -179,17 +179,17 @@ fn refusing(words: &'static str) -> u16 {
 
 #[tokio::test]
 async fn a_redis_that_cannot_be_worked_with_says_why_and_what_to_do() {
-    let cluster = "Redis Cluster, whose protocol headcount does not speak; give the address of a single Redis";
+    let cluster = "Redis Cluster, which headcount does not support; use the address of a standalone Redis";
     let table = [
         ("MOVED 3999 127.0.0.1:6381", cluster),
         ("ASK 3999 127.0.0.1:6381", cluster),
         ("CLUSTERDOWN The cluster is down", cluster),
         ("CROSSSLOT Keys in request don't hash to the same slot", cluster),
-        ("LOADING Redis is loading the dataset in memory", "it cannot serve now; try again later"),
-        ("READONLY You can't write against a read only replica.", "it is a replica; give the address of the primary"),
-        ("NOPERM this user has no permissions to run the 'eval' command", "what its ACL lets the user do"),
+        ("LOADING Redis is loading the dataset in memory", "it is temporarily unavailable; try again later"),
+        ("READONLY You can't write against a read only replica.", "it is a replica; use the address of the primary"),
+        ("NOPERM this user has no permissions to run the 'eval' command", "the user's ACL permissions"),
         ("OOM command not allowed when used memory > 'maxmemory'.", "it has reached its maxmemory"),
-        ("NOIDEA what to do", "the command was not carried out"),
+        ("NOIDEA what to do", "the command was not executed"),
         // As Redis 6.2 tells of a command in a script.
         (
             "ERR Error running script (call to f_1): @user_script:1: @user_script: 1: -OOM command not allowed",
@@ -225,7 +225,7 @@ async fn a_user_without_scripts_a_full_redis_and_a_replica_are_told_by_the_real_
     a.sadd("lobby", "alice").await.unwrap();
     server.other(&["CONFIG", "SET", "maxmemory", "1"]).await;
     let told = message(a.sadd("lobby", "bob").await.unwrap_err());
-    assert!(told.contains("it has reached its maxmemory; removals and reads go on"), "{told}");
+    assert!(told.contains("it has reached its maxmemory; deletions and reads still work"), "{told}");
     assert_eq!(a.smembers("lobby").await.unwrap(), ["alice"]);
     assert_eq!(a.srem("lobby", "alice").await, Ok(1));
     server.other(&["CONFIG", "SET", "maxmemory", "0"]).await;
@@ -233,7 +233,7 @@ async fn a_user_without_scripts_a_full_redis_and_a_replica_are_told_by_the_real_
 
     let replica = Server::start_with(&["--replicaof", "127.0.0.1", &server.port.to_string()]).await;
     let told = message(replica.options().connect().await.unwrap_err());
-    assert!(told.contains("READONLY") && told.contains("give the address of the primary"), "{told}");
+    assert!(told.contains("READONLY") && told.contains("use the address of the primary"), "{told}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -250,7 +250,7 @@ async fn a_redis_that_forgets_its_scripts_or_has_its_password_changed_is_told_th
     redis::cmd("CLIENT").arg("KILL").arg("TYPE").arg("normal").exec_async(&mut admin).await.unwrap();
     until("it says why", || async {
         let told = a.get("k").await.map_err(message);
-        told.is_err_and(|told| told.contains("NOAUTH") && told.contains("check user and password"))
+        told.is_err_and(|told| told.contains("NOAUTH") && told.contains("check the user and password"))
     })
     .await;
     redis::cmd("CONFIG").arg("SET").arg("requirepass").arg("").exec_async(&mut admin).await.unwrap();
@@ -274,7 +274,7 @@ async fn a_redis_that_has_become_a_replica_is_left_for_the_one_to_which_its_addr
     old.other(&["REPLICAOF", "127.0.0.1", &new.port.to_string()]).await;
     let told = message(a.sadd("k", "v").await.unwrap_err());
     assert!(
-        told.contains("READONLY") && told.contains("connects again until the address leads to a primary"),
+        told.contains("READONLY") && told.contains("keeps reconnecting until the address points to a primary"),
         "{told}"
     );
     assert!(a.get("k").await.is_ok(), "a replica can be read");
@@ -428,7 +428,7 @@ async fn a_node_of_a_redis_cluster_is_refused_even_when_it_has_all_slots() {
     })
     .await;
     let told = message(server.options().connect().await.unwrap_err());
-    assert!(told.contains("Redis Cluster, whose protocol headcount does not speak; give the address"), "{told}");
+    assert!(told.contains("Redis Cluster, which headcount does not support; use the address"), "{told}");
 }
 
 #[tokio::test]
@@ -450,7 +450,7 @@ async fn a_password_with_any_characters_is_taken_by_itself_and_an_address_that_i
     assert_eq!(presence.incr("n").await, Ok(3));
     for host in [format!(":{password}@127.0.0.1"), "127.0.0.1:6379".to_owned()] {
         let told = message(server.options().host(host, 1).connect().await.unwrap_err());
-        assert!(told.contains("its `host` is no name and no address") && !told.contains("p#a"), "{told}");
+        assert!(told.contains("its `host` is not a valid host name or IP address") && !told.contains("p#a"), "{told}");
     }
     let told =
         message(RedisPresence::builder().url("redis://localhost:26991?ab@127.0.0.1:1/0").connect().await.unwrap_err());

@@ -160,7 +160,7 @@ async fn a_pop_whose_connection_has_fallen_silent_ends_and_leaves_its_place_to_t
     let redis = options.name("a").limits(limits).connect().await.unwrap();
     proxy.hold_at("BLPOP");
     let told = tokio::time::timeout(DEADLINE, redis.blpop("jobs", Duration::ZERO)).await.expect("it ends by itself");
-    assert!(told.unwrap_err().to_string().contains("has not answered"));
+    assert!(told.unwrap_err().to_string().contains("did not reply"));
     redis.rpush("jobs", "one").await.unwrap();
     assert_eq!(redis.blpop("jobs", DEADLINE).await, Ok(Some(("jobs".into(), "one".into()))));
 }

@@ -119,6 +119,6 @@ async fn who_cannot_leave_is_told_what_is_left_and_who_takes_it_away() {
     a.owned().sadd("lobby", ["alice", "bob"]).await.unwrap();
     server.kill();
     let Err(Error::Backend { message, .. }) = a.leave().await else { panic!("it cannot have left") };
-    assert!(message.contains("some of the 2 rows of a may still be there"), "{message}");
-    assert!(message.contains("they go when its lease ends"), "{message}");
+    assert!(message.contains("some of the 2 ephemeral entries of a may remain"), "{message}");
+    assert!(message.contains("they are removed when its lease expires"), "{message}");
 }

@@ -67,7 +67,7 @@ async fn the_key_is_an_option_and_changes_are_refused_in_words() {
     let _alice = client(std::slice::from_ref(&rooms), 0, "alice", &["red"]).await;
     assert_eq!(sets(&server, "game").await, expected(&[("game#alice", &["red"]), ("game#red", &["alice"])]));
     let refused = rooms.changes().await.unwrap_err().to_string();
-    assert!(refused.contains("does not tell what changes"), "{refused}");
+    assert!(refused.contains("does not report changes"), "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

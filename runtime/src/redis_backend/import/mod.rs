@@ -59,7 +59,7 @@ pub struct Import {
 
 /// The reason why an import stopped early.
 #[derive(Debug, Clone, thiserror::Error)]
-#[error("{cause}; when that is mended, run the same import again: it skips what it has copied")]
+#[error("{cause}; after fixing that, run the same import again: it skips keys that are already copied")]
 #[non_exhaustive]
 pub struct ImportError {
     /// The underlying error.

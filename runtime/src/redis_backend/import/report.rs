@@ -47,13 +47,13 @@ pub enum Refusal {
     #[error("over the limit `{0}`")]
     Limit(&'static str),
     /// The target has conflicting data under this key.
-    #[error("the cluster has something else under the key")]
+    #[error("the key has a different value in the cluster")]
     Occupied,
     /// The key is a hash with TTLs on individual fields. In headcount, a hash can only expire as a whole.
-    #[error("a hash whose fields expire one by one; headcount's hashes expire as a whole")]
+    #[error("a hash with per-field expiry; in headcount only whole keys expire")]
     ExpiringFields,
     /// The key is a sorted set with a score that is not a 64-bit integer.
-    #[error("a sorted set with a score that is no whole number")]
+    #[error("a sorted set with a non-integer score")]
     Fractions,
 }
 

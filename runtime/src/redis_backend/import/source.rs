@@ -115,7 +115,7 @@ impl<'a> Source<'a> {
         limits: &'a Limits,
     ) -> Result<Self, Error> {
         let dialer = options.dialers()?.data;
-        let address = format!("the Redis at {}", dialer.place());
+        let address = format!("Redis at {}", dialer.place());
         let opened = connection::first_connection(&dialer, options.timeouts.wait).await;
         let connection = opened.map_err(|error| not_connected(&address, &error))?;
         let prefix = &options.key_prefix[..];
@@ -163,7 +163,7 @@ impl<'a> Source<'a> {
         }
         let page = self.ask(&scan).await.and_then(reply::array).and_then(|page| match <[Value; 2]>::try_from(page) {
             Ok([cursor, keys]) => Ok((reply::text(cursor)?.unwrap_or_default(), reply::texts(keys)?)),
-            Err(_) => Err(Fault::Strange("to SCAN".into())),
+            Err(_) => Err(Fault::Strange("in response to SCAN".into())),
         });
         let (cursor, keys) = page.map_err(|fault| self.error(fault))?;
         let logical = |key: Bytes| key.slice(self.prefix.len().min(key.len())..);
@@ -215,7 +215,7 @@ impl<'a> Source<'a> {
                 b"list" => Ok(Content::List(reply::texts(self.about("LRANGE", key, &["0", "-1"]).await?)?)),
                 b"zset" if self.takes_sorted_sets => {
                     let scores = redis::from_redis_value(self.about("ZRANGE", key, &["0", "-1", "WITHSCORES"]).await?);
-                    let scores = scores.map_err(|_| Fault::Strange("to ZRANGE".into()))?;
+                    let scores = scores.map_err(|_| Fault::Strange("in response to ZRANGE".into()))?;
                     as_hash(scores).map(Content::Hash).ok_or(Found::Refused(Refusal::Fractions))
                 }
                 b"none" => Err(Found::Gone),
