@@ -68,6 +68,6 @@ test("each mistake has a code, and says what to correct", async () => {
   await assert.rejects(actor.follow(() => undefined), { code: "BADOPTION" });
   await assert.rejects(duels.get("other").follow({}), { code: "NOACTOR" });
   await assert.rejects(duels.pool("rated", 2).queue("ann", NaN), { code: "BADOPTION" });
-  await assert.rejects(node.actors("chess").within(1).create("a"), { code: "NOTSENT", message: /no node in reach hosts/ });
+  await assert.rejects(node.actors("chess").within(1).create("a"), { code: "NOTSENT", message: /no reachable node hosts/ });
   assert.throws(() => duels.pool("rated", -1), { code: "BADOPTION" });
 });

@@ -20,7 +20,7 @@ const LATE_OUTCOME: Duration = Duration::from_mins(1);
 ///
 /// A node that is paused or partitioned loses its locks after `detection_time` plus three seconds, so check
 /// [`is_held`](Self::is_held) before each step that needs the lock.
-#[must_use = "the lock opens when this is dropped"]
+#[must_use = "the lock is released when this is dropped"]
 pub struct Lock {
     site: Arc<Site>,
     term: Arc<Term>,

@@ -25,7 +25,7 @@ impl Links {
             Ok::<_, Error>((version, state.limits().subscribe_wait))
         })?;
         if !self.0.wait_until(wait, |state| state.interest_noted() >= version).await {
-            tracing::debug!(name, "not every node has confirmed in time that this one serves the name");
+            tracing::debug!(name, "not every node confirmed in time that it knows this node serves the name");
         }
         Ok(())
     }
@@ -73,7 +73,8 @@ impl Carrier for Links {
         let message = DirectMessage::new(REPLIES, payload);
         match self.0.post(|state| state.publish_to(peer, &message)).0 {
             Sent::Full => {
-                tracing::warn!(%peer, "a reply was dropped: the node that asked does not keep up with what it is sent (peer_queue_bytes)");
+                tracing::warn!(%peer, "a reply was dropped: the requesting node cannot keep up with what it is sent \
+                    (peer_queue_bytes)");
                 Ok(())
             }
             Sent::TooLong { limit } => Err(TooLong { limit }),

@@ -193,7 +193,8 @@ impl Exchange {
                     opened.map(|(question, value)| self.receive(node.clone(), Some(from), &topic, question, value))
                 };
                 if let Err(error) = understood {
-                    tracing::warn!(peer = %node, topic = %topic.escape_ascii(), "a request or reply of {node} was ignored: {error}");
+                    tracing::warn!(peer = %node, topic = %topic.escape_ascii(), "a request or reply from {node} was \
+                        ignored: {error}");
                 }
             }
         }

@@ -10,7 +10,7 @@ use headcount_cluster::NodeId;
 #[non_exhaustive]
 pub enum RequestError {
     /// No node has this name.
-    #[error("no node named {node:?} is in the cluster; `Node::members` lists those that are")]
+    #[error("no node named {node:?} is in the cluster; `Node::members` lists the members")]
     UnknownNode {
         /// The name.
         node: String,
@@ -30,9 +30,7 @@ pub enum RequestError {
         node: NodeId,
     },
     /// The send queue of the link to the node is full (`peer_queue_bytes`).
-    #[error(
-        "{node} does not keep up with what it is sent, and no more may wait for it (peer_queue_bytes); try again later"
-    )]
+    #[error("{node} cannot keep up, and its send queue is full (peer_queue_bytes); try again later")]
     Congested {
         /// The node.
         node: NodeId,
@@ -46,14 +44,15 @@ pub enum RequestError {
         limit: usize,
     },
     /// This node has reached its limit of pending requests (`max_open_requests`).
-    #[error("{limit} requests of this node are open, which is the limit (max_open_requests); wait for some of them")]
+    #[error("this node has reached its limit of {limit} open requests (max_open_requests); wait for some to complete")]
     TooManyOpen {
         /// The limit.
         limit: usize,
     },
     /// The node has reached its limit of concurrent requests for this name (`max_handled_requests`).
     #[error(
-        "{node} handles {limit} requests for {name:?} already, which is its limit (max_handled_requests); try again later"
+        "{node} has reached its limit of {limit} concurrent requests for {name:?} (max_handled_requests); try again \
+         later"
     )]
     Busy {
         /// The node.
@@ -70,7 +69,7 @@ pub enum RequestError {
         reason: String,
     },
     /// The node could not decode the value, because it expects a different type.
-    #[error("{node} could not decode the request, so the two do not mean the same type: {reason}")]
+    #[error("{node} could not decode the request, so the caller and the handler use different types: {reason}")]
     NotUnderstood {
         /// The node.
         node: NodeId,
@@ -78,10 +77,10 @@ pub enum RequestError {
         reason: String,
     },
     /// This node has left or stopped.
-    #[error("this node has left the cluster; start a new node to go on")]
+    #[error("this node has left the cluster; start a new node to continue")]
     Closed,
     /// The request timed out.
-    #[error("{node} did not reply within {within:?}; it may carry the request out yet")]
+    #[error("{node} did not reply within {within:?}; it may still execute the request")]
     DeadlineOver {
         /// The node.
         node: NodeId,
@@ -90,20 +89,21 @@ pub enum RequestError {
     },
     /// The node crashed, left or became unreachable before it replied, or this node has left.
     #[error(
-        "{node} died, left or was cut off before its reply came, or this node has left; the request may have been carried out"
+        "{node} crashed, left or became unreachable before it replied, or this node has left; the request may have \
+         been executed"
     )]
     Lost {
         /// The node.
         node: NodeId,
     },
     /// The handler panicked or was stopped before it replied.
-    #[error("the handler on {node} panicked or was stopped; the log of {node} says more")]
+    #[error("the handler on {node} panicked or was stopped; see the log of {node}")]
     HandlerFailed {
         /// The node.
         node: NodeId,
     },
     /// The reply exceeds the replying node's size limit.
-    #[error("the reply of {node} has {bytes} bytes, over its limit of {limit} (max_message_bytes)")]
+    #[error("the reply from {node} has {bytes} bytes, over its limit of {limit} (max_message_bytes)")]
     ReplyTooLarge {
         /// The node.
         node: NodeId,
@@ -114,7 +114,8 @@ pub enum RequestError {
     },
     /// The reply could not be encoded, or does not have the expected type.
     #[error(
-        "the reply of {node} could not be encoded there or decoded here, so the two do not mean the same type: {reason}"
+        "the reply from {node} could not be encoded there or decoded here, so the caller and the handler use different \
+         types: {reason}"
     )]
     ReplyNotUnderstood {
         /// The node.
@@ -124,7 +125,7 @@ pub enum RequestError {
     },
     /// The node is older than 0.1.2 and does not accept a request of this size.
     #[error(
-        "{node} is of an older release and takes at most {limit} bytes, and the request has {bytes}; upgrade {node}"
+        "{node} runs an older release that accepts at most {limit} bytes, and the request has {bytes}; upgrade {node}"
     )]
     TooLargeForNode {
         /// The node.
@@ -165,14 +166,14 @@ impl RequestError {
 #[non_exhaustive]
 pub enum ServeError {
     /// This node already serves the name. A node can have only one handler for each name.
-    #[error("this node serves {name:?} already; drop its `Serving` first")]
+    #[error("this node already serves {name:?}; drop its `Serving` first")]
     AlreadyServed {
         /// The name.
         name: String,
     },
     /// The name is too long.
     #[error(
-        "the name has {bytes} bytes, over the limit of {limit} (max_topic_bytes, less what names of requests begin with)"
+        "the name has {bytes} bytes, over the limit of {limit} (max_topic_bytes minus the prefix of request names)"
     )]
     NameTooLong {
         /// The name's length, in bytes.
@@ -181,6 +182,6 @@ pub enum ServeError {
         limit: usize,
     },
     /// This node has left or stopped.
-    #[error("this node has left the cluster; start a new node to go on")]
+    #[error("this node has left the cluster; start a new node to continue")]
     Closed,
 }

@@ -303,7 +303,7 @@ impl Requests {
 
 /// Returns the result of a request to a single node.
 async fn only<R>(mut replies: Replies<R>) -> Result<R, RequestError> {
-    let (_, reply) = replies.recv().await.expect("each node that is asked has one result");
+    let (_, reply) = replies.recv().await.expect("every queried node yields one result");
     reply
 }
 

@@ -16,7 +16,7 @@ use super::dispatcher::Asking;
 /// A stream with one result for each target node, in order of arrival. A node that does not reply yields an error at
 /// the timeout, or as soon as it is lost. Dropping the stream discards the outstanding replies but does not cancel the
 /// remote handlers.
-#[must_use = "dropping it gives the request up"]
+#[must_use = "dropping it abandons the request"]
 pub struct Replies<R> {
     asking: Asking,
     /// The nodes that have not returned a value, sorted by name, and whether each one's result is still pending.

@@ -75,9 +75,9 @@ async fn what_a_node_refuses_is_told_in_words_and_was_not_carried_out() {
     let emitter = emitter([node]).await;
     let huge = |bytes| emitter.all().broadcast(vec![0; bytes]);
     let refused = [
-        (emitter.all().join("").await.err(), "cannot be the name of a room"),
-        (emitter.to("").broadcast("").await.err(), "cannot be the name of a room"),
-        (emitter.namespace("").all().broadcast("").await.err(), "cannot be the name of a namespace"),
+        (emitter.all().join("").await.err(), "is not a valid room name"),
+        (emitter.to("").broadcast("").await.err(), "is not a valid room name"),
+        (emitter.namespace("").all().broadcast("").await.err(), "is not a valid namespace name"),
         (huge((64 << 20) + 1).await.err(), "max_message_bytes"),
         (huge(67 << 20).await.err(), "max_frame_bytes"),
     ];
@@ -124,7 +124,7 @@ async fn a_cluster_that_it_cannot_reach_is_an_error_that_says_why_at_each_addres
         assert!(tried == address && reason.contains(words), "{tried}: {reason}");
     }
     assert_eq!(tried.len(), cases.len());
-    assert!(error.to_string().starts_with("no node takes this client; tried: 5\n  127.0.0.1:"), "{error}");
+    assert!(error.to_string().starts_with("no node accepted the connection; tried: 5\n  127.0.0.1:"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -53,7 +53,7 @@ impl<A: Hosted> ActorRef<A> {
                 Ok(Ok(Ok(value))) => return Ok(value),
                 Ok(Ok(Err(unhandled))) => unhandled,
                 Ok(Err(_)) => return Err(ActorError::unknown(&self.id, "its handler panicked or was stopped")),
-                Err(_) => return Err(ActorError::unknown(&self.id, format!("{:?} have passed", door.within))),
+                Err(_) => return Err(ActorError::unknown(&self.id, format!("timed out after {:?}", door.within))),
             };
         }
         let json = encode(&message)?;
@@ -101,7 +101,7 @@ impl<A: Hosted> ActorRef<A> {
 
     async fn ask_through<R: DeserializeOwned>(&self, door: &Door, name: &str, json: &[u8]) -> Result<R, ActorError> {
         let reply = door.call(&self.id, Call::Message(name), json).await?;
-        let other_type = |error| ActorError::unknown(&self.id, format!("its reply is of another type: {error}"));
+        let other_type = |error| ActorError::unknown(&self.id, format!("its reply has an unexpected type: {error}"));
         serde_json::from_slice(&reply).map_err(other_type)
     }
 }
@@ -119,5 +119,6 @@ impl<A: Hosted> fmt::Debug for ActorRef<A> {
 }
 
 fn encode(message: &impl Serialize) -> Result<Vec<u8>, ActorError> {
-    serde_json::to_vec(message).map_err(|error| ActorError::invalid(format!("the message is no JSON: {error}")))
+    serde_json::to_vec(message)
+        .map_err(|error| ActorError::invalid(format!("the message cannot be serialized as JSON: {error}")))
 }

@@ -90,7 +90,7 @@ impl<A: Hosted> Cell<A> {
         let refusal = if inside.exit.is_some() || inside.wish > Wish::Run {
             inside.refusal()
         } else if inside.jobs.len() >= limit {
-            Verdict::Later(format!("{limit} calls wait for it, which is the limit (max_handled_requests)"))
+            Verdict::Later(format!("its mailbox has reached the limit of {limit} calls (max_handled_requests)"))
         } else {
             inside.jobs.push_back(job);
             let waker = inside.waker.clone();

@@ -149,7 +149,8 @@ impl<A: Hosted> Here<A> {
             && !has_warned.replace(true)
         {
             let (kind, id) = (&self.0.cell.kind.name, self.id());
-            tracing::warn!(node = %self.node(), "{what} for the actor {id:?} of {kind:?}, which goes on without a further warning: {reason}");
+            tracing::warn!(node = %self.node(), "{what} for the actor {id:?} of kind {kind:?}, which keeps running; \
+                this warning is logged once: {reason}");
         }
     }
 }

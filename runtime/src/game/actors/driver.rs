@@ -167,7 +167,7 @@ impl<A: Hosted> Turn<'_, A> {
         let saved = encoded.and_then(|()| cell.kind.save(&cell.claim(), &save).map_err(|error| error.to_string()));
         // Retry a failed snapshot.
         place.wants_save.set(saved.is_err());
-        self.here.warn_once(&place.has_warned_of_save, "a save has failed", saved);
+        self.here.warn_once(&place.has_warned_of_save, "a snapshot could not be saved", saved);
         cell.kind.site.saved_bytes.fetch_add(save.len() as u64, Ordering::Relaxed);
         place.saved_at.set(Some(Instant::now()));
         let mut seating = place.seating.borrow_mut();
@@ -182,7 +182,7 @@ impl<A: Hosted> Turn<'_, A> {
 fn append_readable<T: Serialize + DeserializeOwned>(save: &mut Vec<u8>, saved: &T) -> Result<(), String> {
     let start = save.len();
     serde_json::to_writer(&mut *save, saved).map_err(|error| error.to_string())?;
-    serde_json::from_slice::<T>(&save[start..]).map(drop).map_err(|error| format!("it cannot be read back: {error}"))
+    serde_json::from_slice::<T>(&save[start..]).map(drop).map_err(|error| format!("it cannot be deserialized: {error}"))
 }
 
 #[cfg(test)]

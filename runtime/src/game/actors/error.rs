@@ -17,7 +17,7 @@ pub enum ActorError {
         id: String,
     },
     /// The call was not delivered before the timeout. It is safe to retry.
-    #[error("the actor or pool {id:?} was not reached in time, and has not got the call: {reason}")]
+    #[error("the actor or pool {id:?} was not reached in time, so the call was not delivered: {reason}")]
     NotReached {
         /// The actor's id, or the pool's name.
         id: String,
@@ -39,7 +39,7 @@ pub enum ActorError {
         id: String,
     },
     /// A player in this party entered the queue again, and the newer ticket replaced this one.
-    #[error("a player of this party has entered the queue again, and the later ticket counts")]
+    #[error("a player in this party entered the queue again, and the newer ticket replaced this one")]
     Replaced,
     /// The call is invalid. Retrying it unchanged will not help.
     #[error("{reason}")]
@@ -71,5 +71,5 @@ pub(super) fn check_name(what: &str, name: &str) -> Result<(), ActorError> {
     if (1..=MAX_NAME_BYTES).contains(&name.len()) {
         return Ok(());
     }
-    Err(ActorError::invalid(format!("{what} has {} bytes; it may have 1 to {MAX_NAME_BYTES}", name.len())))
+    Err(ActorError::invalid(format!("{what} has {} bytes, but must have 1 to {MAX_NAME_BYTES}", name.len())))
 }

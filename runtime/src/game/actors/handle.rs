@@ -26,7 +26,7 @@ pub struct Actors<A: Hosted> {
 
 /// A guard that keeps this node hosting a kind. When it is dropped or the node leaves, the actors move to other hosts.
 #[derive(Debug)]
-#[must_use = "the node hosts until this is dropped"]
+#[must_use = "the node stops hosting when this is dropped"]
 pub struct Hosting {
     _stop: DropGuard,
 }

@@ -103,7 +103,8 @@ impl Kind {
     /// Rejects an invalid message. The first one is logged, because the sender of a `tell` gets no error.
     pub(super) fn refuse(&self, owed: Owed, reason: String) {
         self.warning.call_once(|| {
-            tracing::warn!(node = %self.site.me, "a message to {:?} was refused, and further ones are not logged: {:.300}",
+            tracing::warn!(node = %self.site.me, "a message to {:?} was rejected, and further rejections are not \
+                logged: {:.300}",
                 self.name, reason.escape_debug().to_string());
         });
         Verdict::Invalid(reason).give(owed, &[]);

@@ -38,7 +38,7 @@ impl<A: Hosted> Calls<A> {
         A: Handler<M>,
         M: Message<Result: Serialize> + DeserializeOwned + 'static,
     {
-        assert!(self.by_name(name).is_err(), "two messages of {} have the name {name:?}", type_name::<A>());
+        assert!(self.by_name(name).is_err(), "two message types of {} are registered as {name:?}", type_name::<A>());
         self.0.push((name, TypeId::of::<M>(), serve::<A, M>));
         self
     }
@@ -56,7 +56,7 @@ impl<A: Hosted> Calls<A> {
 
     pub(super) fn by_name(&self, name: &str) -> Result<Serve<A>, String> {
         let found = self.0.iter().find(|(known, ..)| *known == name).map(|(.., serve)| *serve);
-        found.ok_or_else(|| format!("the actor takes no message \"{name:.64}\", only {self:?}"))
+        found.ok_or_else(|| format!("the actor does not handle the message \"{name:.64}\", only {self:?}"))
     }
 }
 
@@ -74,9 +74,11 @@ where
     match serde_json::from_slice::<M>(json) {
         Ok(message) => turn.handle(message, |reply| match serde_json::to_vec(&reply) {
             Ok(json) => Verdict::Done.give(owed, &json),
-            Err(error) => Verdict::Failed(format!("its reply is no JSON: {error}")).give(owed, &[]),
+            Err(error) => Verdict::Failed(format!("its reply cannot be serialized as JSON: {error}")).give(owed, &[]),
         }),
-        Err(error) => turn.here.0.cell.kind.refuse(owed, format!("the message is no {}: {error}", type_name::<M>())),
+        Err(error) => {
+            turn.here.0.cell.kind.refuse(owed, format!("the message is not a valid {}: {error}", type_name::<M>()))
+        }
     }
 }
 

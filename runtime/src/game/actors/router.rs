@@ -44,7 +44,7 @@ impl Door {
     /// Makes a call, with retries. Calls other than messages are idempotent, so they are also retried after an unknown
     /// outcome.
     pub(super) async fn call(&self, id: &str, call: Call<'_>, value: &[u8]) -> Result<Bytes, ActorError> {
-        check_name("the id of an actor", id)?;
+        check_name("the actor id", id)?;
         let (deadline, request) = (Instant::now() + self.within, call.seal(id, value));
         let (mut backoff, mut unknown) = (Backoff::default(), None);
         loop {
@@ -96,7 +96,7 @@ impl Door {
             Ok(Ok(true)) => ActorError::NoSuchActor { id: id.to_owned() },
             Ok(Err(Error::Closed)) => Error::Closed.into(),
             Ok(Err(error)) => not_reached(id, error),
-            Ok(Ok(false)) | Err(_) => not_reached(id, "this node has not heard yet where it runs"),
+            Ok(Ok(false)) | Err(_) => not_reached(id, "this node does not know yet where it runs"),
         })
     }
 
@@ -128,7 +128,7 @@ impl Door {
         let kind = &self.kind.of_matches().name;
         not_reached(
             id,
-            format!("no node in reach hosts {kind:?}; one has to call `host()`, and keep what that returns"),
+            format!("no reachable node hosts {kind:?}; call `host()` on a node, and keep the value that it returns"),
         )
     }
 }

@@ -26,7 +26,7 @@ pub struct Seat<A: Hosted> {
 
 impl<A: Hosted> Seat<A> {
     pub(super) async fn take(actor: ActorRef<A>, player: String) -> Result<Self, ActorError> {
-        check_name("the name of a player", &player)?;
+        check_name("the player name", &player)?;
         let door = actor.actors.door.clone();
         // Subscribe first, so that the player receives the events that `joined` emits.
         let updates = Updates::open(&door, &actor.id, Some(player.clone())).await?;

@@ -67,7 +67,11 @@ impl Seating {
     /// Encodes the first line of a snapshot.
     pub(super) fn line(&self) -> Vec<u8> {
         let is_unused = self.pool.is_none() && self.players.is_empty() && !self.is_closed;
-        if is_unused { Vec::new() } else { serde_json::to_vec(self).expect("texts and numbers are JSON") }
+        if is_unused {
+            Vec::new()
+        } else {
+            serde_json::to_vec(self).expect("strings and numbers always serialize to JSON")
+        }
     }
 
     pub(super) fn players(&self) -> Vec<String> {

@@ -59,7 +59,7 @@ impl<A: Hosted> Run<A> {
             let polled = catch_unwind(AssertUnwindSafe(|| self.poll(&mut running, context))).unwrap_or_else(|panic| {
                 let words =
                     panic.downcast_ref::<&str>().copied().or(panic.downcast_ref::<String>().map(String::as_str));
-                Poll::Ready(Err(format!("it panicked: {}", words.unwrap_or("without words"))))
+                Poll::Ready(Err(format!("it panicked: {}", words.unwrap_or("no message"))))
             });
             let exit = std::task::ready!(polled).unwrap_or_else(|words| {
                 let is_of_message = running.as_ref().is_some_and(|running| running.steering.has_had_job.get());
@@ -83,7 +83,8 @@ impl<A: Hosted> Run<A> {
         };
         let Running { future, here, steering } = match running {
             Some(running) => running,
-            None => running.insert(self.begin(epoch).map_err(|error| format!("its save cannot be read: {error}"))?),
+            None => running
+                .insert(self.begin(epoch).map_err(|error| format!("its snapshot cannot be deserialized: {error}"))?),
         };
         steering.wish.set(wish);
         // A new epoch means that the other side of a partition has overwritten the snapshot and the pool's entry.

@@ -101,7 +101,7 @@ impl Ranking {
     }
 
     fn read<T>(&self, read: impl FnOnce(&Order) -> T) -> T {
-        self.follower.get().expect("`open` has made it").read(read)
+        self.follower.get().expect("`open` initializes the follower").read(read)
     }
 }
 

@@ -122,7 +122,7 @@ impl Site {
 
 /// Returns the result of a command that completes synchronously on the local replica. Panics if it would wait.
 pub(crate) fn at_once<T>(command: impl Future<Output = T>) -> T {
-    command.now_or_never().expect("a command that needs no home and no confirmation does not wait")
+    command.now_or_never().expect("a local command without acknowledgement completes immediately")
 }
 
 /// Exponential backoff from 1 to 100 ms. It starts short because most retries only wait for a write to replicate.

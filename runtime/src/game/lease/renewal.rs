@@ -121,8 +121,9 @@ impl Site {
                 *self.leases.current.lock() = Some(Arc::clone(&term));
                 self.renew(&term, asked).await;
                 term.end();
-                tracing::warn!(node = %self.me, "this node could not renew its lease within {:?}: it stood still or was cut \
-                    off. Its locks are open, and its actors wait or go on elsewhere", self.leases.hold);
+                tracing::warn!(node = %self.me, "this node could not renew its lease within {:?}: it was paused or \
+                    partitioned. Its locks are released, and its actors are suspended or fail over to other \
+                    nodes", self.leases.hold);
             } else {
                 sleep(RENEWAL).await;
             }

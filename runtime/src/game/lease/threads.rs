@@ -40,7 +40,7 @@ impl Threads {
         let Some(index) = hash.checked_rem(self.of_actors.len()) else { return &self.of_node };
         self.of_actors[index].get_or_init(|| {
             Spawner::on_new_thread("headcount-actors", self.ended.clone()).unwrap_or_else(|error| {
-                tracing::error!("no thread for actors could be started, so they share the node's: {error}");
+                tracing::error!("cannot start a thread for actors, so they run on the node's thread: {error}");
                 self.of_node.clone()
             })
         })

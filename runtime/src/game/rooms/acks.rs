@@ -51,7 +51,7 @@ pub(super) fn topic_of(namespace: &str) -> String {
 
 /// The replies to a packet, in order of arrival. The stream ends when every selected socket has replied or
 /// disconnected, or at the timeout.
-#[must_use = "replies that nobody waits for are dropped"]
+#[must_use = "the replies are dropped unless they are awaited"]
 pub struct Acks {
     /// Keeps the namespace open, which is required to receive replies.
     pub(super) _namespace: Arc<Namespace>,

@@ -102,7 +102,7 @@ pub struct SocketInfo {
 #[non_exhaustive]
 pub enum RoomsError {
     /// A socket with this id is already connected.
-    #[error("a socket with the id {id:?} is connected to {node} already; give each connection an id of its own")]
+    #[error("a socket with the id {id:?} is already connected to {node}; give each connection a unique id")]
     SocketExists {
         /// The id.
         id: String,
@@ -116,7 +116,7 @@ pub enum RoomsError {
         id: String,
     },
     /// A name is empty or contains a zero byte.
-    #[error("{name:?} cannot be the name of a {what}: it is empty or has a zero byte")]
+    #[error("{name:?} is not a valid {what} name: it is empty or contains a zero byte")]
     BadName {
         /// The kind of name: `"room"`, `"socket"` or `"namespace"`.
         what: &'static str,
@@ -124,7 +124,7 @@ pub enum RoomsError {
         name: String,
     },
     /// The operation failed for some of the selected sockets.
-    #[error("{changed} of the chosen sockets were changed, and not all: {reason}")]
+    #[error("only {changed} of the selected sockets were changed: {reason}")]
     NotAll {
         /// The number of sockets for which it succeeded.
         changed: u64,

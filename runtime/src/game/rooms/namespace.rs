@@ -289,7 +289,7 @@ impl Namespace {
         let (order, packet) = match envelope::open::<Order>(&value) {
             Ok(opened) => opened,
             Err(error) => {
-                tracing::warn!(namespace = %self.name, peer = %asker, "an order of {asker} was ignored: {error}");
+                tracing::warn!(namespace = %self.name, peer = %asker, "a command from {asker} was ignored: {error}");
                 return;
             }
         };

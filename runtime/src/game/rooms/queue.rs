@@ -35,7 +35,8 @@ impl<T> Queue<T> {
         let order = self.queued.recv().await?;
         let missed = self.dropped.swap(0, Ordering::Relaxed);
         if missed > 0 {
-            tracing::warn!(namespace = %self.namespace, missed, "this node does not keep up with what others send to its sockets; packets were dropped");
+            tracing::warn!(namespace = %self.namespace, missed, "this node cannot keep up with the packets that other \
+                nodes send to its sockets; packets were dropped");
         }
         Some((order, missed))
     }

@@ -79,7 +79,7 @@ impl Relay {
                 check_names("room", rooms).map_err(Failure::refused)?;
                 choice
             }
-            Order::Ask { .. } => return Err(Failure::refused("only nodes send this order")),
+            Order::Ask { .. } => return Err(Failure::refused("only nodes may send this command")),
         };
         let rooms = [choice.to.as_deref().unwrap_or_default(), &choice.except].concat();
         check_names("room", &rooms).map_err(Failure::refused)?;

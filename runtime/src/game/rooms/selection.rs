@@ -18,7 +18,7 @@ use crate::rpc::transport::To;
 /// A selection is resolved from the replica of this node, or of the emitter's node. It may not yet include a socket
 /// that has just joined on another node.
 #[derive(Clone)]
-#[must_use = "nothing happens before something is sent or asked"]
+#[must_use = "a selection does nothing until it is used to send or query"]
 pub struct Selection<By = Rooms> {
     /// The handle through which the sockets are reached.
     pub(super) by: By,

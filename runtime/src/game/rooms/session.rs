@@ -32,7 +32,7 @@ type Outcome = oneshot::Sender<Result<(), Error>>;
 
 /// A write that has completed or is queued for Redis. It proceeds whether or not it is awaited.
 #[derive(Debug)]
-#[must_use = "it may fail yet"]
+#[must_use = "the write may still fail"]
 pub(super) struct Written(Option<oneshot::Receiver<Result<(), Error>>>);
 
 impl Written {
@@ -53,7 +53,8 @@ impl Session {
         tokio::spawn(async move {
             while let Some((change, outcome)) = queued.recv().await {
                 if let Err(Err(error)) = outcome.send(keys.write(&session, &id, &change).await) {
-                    tracing::warn!(socket = %id, "what another node changed of a socket could not be written: {error}");
+                    tracing::warn!(socket = %id, "a change that another node made to a socket could not be written: \
+                        {error}");
                 }
             }
         });
@@ -86,7 +87,7 @@ impl Session {
 /// acknowledgement.
 pub(super) trait AtOnce: Future + Sized {
     fn at_once(self) -> Self::Output {
-        self.now_or_never().expect("a node answers from its own replica")
+        self.now_or_never().expect("a command on the local replica completes immediately")
     }
 }
 

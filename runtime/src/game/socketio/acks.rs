@@ -26,7 +26,7 @@ impl<E: SocketEmitter> Stream for Acknowledgements<E> {
         while let Some(Poll::Ready(Some(ack))) = self.elsewhere.as_mut().map(|round| round.poll_next(context)) {
             match codec::decode_foreign(&ack) {
                 Ok(ack) => return Poll::Ready(Some(ack)),
-                Err(error) => tracing::warn!("an acknowledgement of another server was ignored: {error}"),
+                Err(error) => tracing::warn!("an acknowledgement from another server was ignored: {error}"),
             }
         }
         if self.awaited_here == 0 {

@@ -46,7 +46,7 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
             Order::Join { rooms, .. } => self.join_here(options, names(rooms)),
             Order::Leave { rooms, .. } => self.local.del_sockets(options, names(rooms)),
             Order::Disconnect { .. } => drop(self.local.disconnect_socket(options)),
-            Order::Ask { .. } => return Err("Socket.IO clients do not acknowledge to an emitter".to_owned()),
+            Order::Ask { .. } => return Err("Socket.IO clients cannot send acknowledgements to an emitter".to_owned()),
         }
         Ok(clients)
     }

@@ -39,19 +39,17 @@ impl Event {
     /// A description of why the payload is not a valid event.
     pub(super) fn read(payload: &Bytes) -> Result<Self, String> {
         let not_an_event = |why: &dyn std::fmt::Display| {
-            format!(
-                "Socket.IO clients take a JSON array that begins with the name of an event, and this is none: {why}"
-            )
+            format!("the packet is not a Socket.IO event (a JSON array that begins with the event name): {why}")
         };
         let (mut values, mark, parts) = if payload.starts_with(b"\0") {
-            framed(payload.slice(1..)).ok_or_else(|| not_an_event(&"its bytes are not where it says"))?
+            framed(payload.slice(1..)).ok_or_else(|| not_an_event(&"its binary attachments are malformed"))?
         } else {
             let values = serde_json::from_slice(payload).map_err(|error| not_an_event(&error))?;
             (values, String::new(), Vec::new())
         };
         let Some(Value::String(name)) = values.first().cloned() else { return Err(not_an_event(&"it has no name")) };
         if Emitter::RESERVED_EVENTS.contains(&&*name) {
-            return Err(not_an_event(&format_args!("Socket.IO keeps the name {name:?} for itself")));
+            return Err(not_an_event(&format_args!("the name {name:?} is reserved by Socket.IO")));
         }
         values.remove(0);
         Ok(Self { name, arguments: Arguments { values, mark, parts } })
@@ -123,14 +121,14 @@ mod tests {
         assert_eq!(read(&framed), Ok(("score".to_owned(), arguments)));
         assert_eq!(read(br#"["score",{"m":0}]"#), Ok(("score".to_owned(), json!([{ "m": 0 }]))));
         for cut in [1, 4, 20, framed.len() - 1] {
-            assert!(read(&framed[..cut]).unwrap_err().contains("not where it says"), "{cut}");
+            assert!(read(&framed[..cut]).unwrap_err().contains("attachments are malformed"), "{cut}");
         }
     }
 
     #[test]
     fn what_clients_would_not_take_is_refused() {
         for payload in ["", "7", "[]", "[7]", r#"["disconnect"]"#] {
-            assert!(read(payload.as_bytes()).unwrap_err().contains("this is none"), "{payload}");
+            assert!(read(payload.as_bytes()).unwrap_err().contains("is not a Socket.IO event"), "{payload}");
         }
     }
 }

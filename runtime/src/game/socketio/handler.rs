@@ -58,7 +58,8 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
         let order = match codec::decode_foreign(&value) {
             Ok(order) => order,
             Err(error) => {
-                tracing::warn!(peer = %from, namespace = %self.local.path(), "an order of {from} was ignored: {error}");
+                tracing::warn!(peer = %from, namespace = %self.local.path(), "a command from {from} was ignored: \
+                    {error}");
                 return;
             }
         };
@@ -75,7 +76,8 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
             }
         };
         if let Err(errors) = sent {
-            tracing::debug!(namespace = %self.local.path(), ?errors, "some clients did not get what another server sent");
+            tracing::debug!(namespace = %self.local.path(), ?errors, "some clients did not receive a packet from \
+                another server");
         }
     }
 

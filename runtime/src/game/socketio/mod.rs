@@ -111,7 +111,8 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
             match reply {
                 Ok(list) => known.extend(list),
                 Err(error) => {
-                    tracing::warn!(peer = %server, namespace = %self.local.path(), "left out of a list: {error}");
+                    tracing::warn!(peer = %server, namespace = %self.local.path(), "a server was omitted from a \
+                        query's results: {error}");
                 }
             }
         }

@@ -262,7 +262,7 @@ impl Line {
 
     fn end(&mut self, message: &Bytes) -> Result<(), End> {
         let (Answer { number, outcome }, value) =
-            open(message).map_err(|error| End::Garbage(format!("its reply could not be understood: {error}")))?;
+            open(message).map_err(|error| End::Garbage(format!("its reply could not be decoded: {error}")))?;
         if let Some((call, _)) = self.open.remove(&number) {
             let node = self.node.clone();
             // The caller may have stopped waiting.

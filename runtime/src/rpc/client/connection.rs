@@ -46,11 +46,11 @@ pub(crate) struct Mark(u64);
 pub(crate) enum End {
     #[error("the other side closed the connection")]
     Closed,
-    #[error("the other side has said goodbye")]
+    #[error("the other side disconnected gracefully")]
     Goodbye,
-    #[error("the connection broke: {0}")]
+    #[error("the connection failed: {0}")]
     Broken(#[from] io::Error),
-    #[error("the other side sent or took nothing for {SILENCE:?}")]
+    #[error("the other side sent or read nothing for {SILENCE:?}")]
     Silent,
     #[error("{0}")]
     Garbage(String),
@@ -117,7 +117,7 @@ impl Conversation {
                     },
                     Class::Bulk => {}
                 }
-                return Err(End::Garbage("the other side sent a frame that only nodes send each other".into()));
+                return Err(End::Garbage("the other side sent a frame that is only valid between nodes".into()));
             }
             tokio::select! {
                 biased;

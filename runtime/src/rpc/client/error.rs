@@ -8,13 +8,13 @@ use std::time::Duration;
 #[non_exhaustive]
 pub enum ClientError {
     /// No node accepted the connection.
-    #[error("no node takes this client; tried: {}{}", tried.len(), lines(tried))]
+    #[error("no node accepted the connection; tried: {}{}", tried.len(), lines(tried))]
     NoNode {
         /// Each address that was tried, with its error message.
         tried: Vec<(String, String)>,
     },
     /// The request timed out before it was sent, because no node was connected or the node was overloaded.
-    #[error("it was not sent within {within:?}{}", lines(tried))]
+    #[error("the request was not sent within {within:?}{}", lines(tried))]
     NotSent {
         /// The timeout.
         within: Duration,
@@ -22,7 +22,7 @@ pub enum ClientError {
         tried: Vec<(String, String)>,
     },
     /// The request exceeds the node's `max_frame_bytes`.
-    #[error("it has {bytes} bytes, and {node} takes at most {limit} (max_frame_bytes)")]
+    #[error("the request has {bytes} bytes, and {node} accepts at most {limit} (max_frame_bytes)")]
     TooLarge {
         /// The node.
         node: String,
@@ -40,7 +40,7 @@ pub enum ClientError {
         reason: String,
     },
     /// The node cannot confirm that the request was executed completely.
-    #[error("{node} cannot confirm that all of it was carried out: {reason}")]
+    #[error("{node} cannot confirm that the request was executed completely: {reason}")]
     Unconfirmed {
         /// The node.
         node: String,
@@ -49,7 +49,8 @@ pub enum ClientError {
     },
     /// The connection was lost before the reply came.
     #[error(
-        "the connection to {node} was lost before its reply came, so it may have been carried out or not: {reason}"
+        "the connection to {node} was lost before it replied, so the request may or may not have been executed: \
+         {reason}"
     )]
     Lost {
         /// The node.
@@ -66,19 +67,19 @@ pub enum ClientError {
         reason: String,
     },
     /// The request timed out while waiting for the reply.
-    #[error("no reply came within {within:?}; it may have been carried out, or may be yet")]
+    #[error("no reply within {within:?}; the request may have been executed, or may still be")]
     DeadlineOver {
         /// The timeout.
         within: Duration,
     },
     /// The node's reply could not be decoded.
-    #[error("the reply could not be understood, so the node is probably of another version: {reason}")]
+    #[error("the reply could not be decoded, so the node probably runs a different version: {reason}")]
     NotUnderstood {
         /// The decoding error.
         reason: String,
     },
     /// The tokio runtime on which the client was connected has shut down.
-    #[error("the tokio runtime on which this client was connected has ended; connect again")]
+    #[error("the tokio runtime on which this client was connected has shut down; connect again")]
     Closed,
 }
 

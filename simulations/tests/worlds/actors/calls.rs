@@ -144,7 +144,7 @@ fn without_a_host_each_call_says_so() {
             for error in
                 [tallies.create("a").await.err(), pool.join("ann").await.err(), pool.queue("ann", 0).await.err()]
             {
-                assert!(error.unwrap().to_string().contains(r#"no node in reach hosts "tally""#));
+                assert!(error.unwrap().to_string().contains(r#"no reachable node hosts "tally""#));
             }
         });
     });

@@ -26,8 +26,10 @@ pub(super) fn receiver<A: Hosted>(kind: Arc<Kind>, cells: Arc<Cells<A>>, create:
         let Heard::Request(Incoming { value: request, owed, deadline, .. }) = heard else { return };
         let mut rest = &request[..];
         let Ok((id, call)) = codec::take::<(&str, Call<'_>)>(&mut rest) else {
-            return Verdict::Invalid("the host does not know this call; it is probably older".to_owned())
-                .give(owed, &[]);
+            return Verdict::Invalid(
+                "the host does not recognize this call; it probably runs an older release".to_owned(),
+            )
+            .give(owed, &[]);
         };
         let value = request.slice_ref(rest);
         match call {
@@ -43,7 +45,7 @@ pub(super) fn receiver<A: Hosted>(kind: Arc<Kind>, cells: Arc<Cells<A>>, create:
             }
             Call::Create => match create.try_reserve() {
                 Ok(place) => place.send(Creation { id: id.into(), save: value, owed }),
-                Err(_) => Verdict::Later("its host begins many other actors".to_owned()).give(owed, &[]),
+                Err(_) => Verdict::Later("its host is busy starting other actors".to_owned()).give(owed, &[]),
             },
         }
     })

@@ -74,7 +74,7 @@ pub(super) async fn host<A: Hosted>(kind: Arc<Kind>, data: Data, stop: Cancellat
     let serving =
         site.exchange.serve(&kind.served, dispatch::receiver(Arc::clone(&kind), Arc::clone(&cells), create)).await;
     let serving = serving.map_err(|error| match error {
-        ServeError::AlreadyServed { .. } => ActorError::invalid(format!("this node hosts {:?} already", kind.name)),
+        ServeError::AlreadyServed { .. } => ActorError::invalid(format!("this node already hosts {:?}", kind.name)),
         ServeError::NameTooLong { .. } => ActorError::invalid(error),
         ServeError::Closed => Error::Closed.into(),
     })?;

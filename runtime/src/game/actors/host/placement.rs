@@ -114,7 +114,8 @@ impl<A: Hosted> Host<A> {
             Some(Exit::Failed(words, failures)) => {
                 let is_taken = self.take(&cell.id, claim, failures).await?;
                 if is_taken {
-                    tracing::warn!(node = %claim.node, "the actor {:?} of {:?} begins again from its last save, because {words}", cell.id, self.kind.name);
+                    tracing::warn!(node = %claim.node, "the actor {:?} of kind {:?} is restarting from its last \
+                        snapshot, because {words}", cell.id, self.kind.name);
                 }
                 Ok(is_taken)
             }
@@ -228,8 +229,8 @@ impl<A: Hosted> Host<A> {
             return Ok(false);
         }
         let (kind, key) = (&self.kind, self.kind.key("saved", &claim.birth));
-        tracing::error!(node = %claim.node, "the actor {id:?} of {:?} has failed {TRIES} times in a row and ends, because {words}. \
-            Its last save stays in the hash {key} for a week", kind.name);
+        tracing::error!(node = %claim.node, "the actor {id:?} of kind {:?} failed {TRIES} times in a row and was \
+            stopped, because {words}. Its last snapshot is kept in the hash {key} for a week", kind.name);
         self.remove(id);
         let pool = kind.saved(claim).and_then(|save| Seating::parse(&save).ok()?.0.pool);
         pool.inspect(|pool| kind.list(pool, id, None));

@@ -192,7 +192,7 @@ impl StreamHandler<Group> for Matchmaker {
             return self.answer(&tickets, &Offer::NotYet);
         };
         let (found, kind) = (Found { id, players }, &self.matches.kind);
-        let json = serde_json::to_vec(&found).expect("texts are JSON");
+        let json = serde_json::to_vec(&found).expect("strings always serialize to JSON");
         for ticket in &tickets {
             drop(at_once(kind.site.presence.setex(kind.key("offer", ticket), &json, IDLE.as_secs() as i64)));
         }

@@ -131,23 +131,22 @@ impl<A: Hosted> Pool<A> {
         if door.kind.hosts().is_empty() {
             return door.no_host(&id);
         }
-        ActorError::NotReached {
-            id,
-            reason: "the pool has found no seat; the logs of its hosts may say why".to_owned(),
-        }
+        ActorError::NotReached { id, reason: "the pool found no seat; check the logs of its hosts".to_owned() }
     }
 
     fn check(&self, party: &[String]) -> Result<(), ActorError> {
         let (size, seats) = (party.len(), self.seats);
         if seats > MAX_SEATS || !(1..=seats).contains(&size) {
-            let rule = format!("a match has 1 to {MAX_SEATS} seats, and a party 1 to as many players");
-            return Err(ActorError::invalid(format!("a party of {size} asks for a match of {seats}; {rule}")));
+            let rule = format!(
+                "a match must have 1 to {MAX_SEATS} seats, and a party at least 1 player and no more players than seats"
+            );
+            return Err(ActorError::invalid(format!("a party of {size} requested a match of {seats}; {rule}")));
         }
         if (1..size).any(|at| party[..at].contains(&party[at])) {
-            return Err(ActorError::invalid("a player stands twice in the party"));
+            return Err(ActorError::invalid("a player is listed twice in the party"));
         }
-        check_name("the name of a pool", self.matchmaker.id())?;
-        party.iter().try_for_each(|player| check_name("the name of a player", player))
+        check_name("the pool name", self.matchmaker.id())?;
+        party.iter().try_for_each(|player| check_name("the player name", player))
     }
 }
 
