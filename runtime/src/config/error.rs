@@ -136,7 +136,7 @@ impl fmt::Display for Advice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Nearest(name) => write!(f, "; did you mean `{name}`?"),
-            Self::OneOf(names) => write!(f, "; there are {}", names.join(", ")),
+            Self::OneOf(names) => write!(f, "; expected one of {}", names.join(", ")),
         }
     }
 }

@@ -18,7 +18,7 @@ pub(super) fn read(file: &str) -> Result<Vec<Key>, String> {
     let lines = (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
     let keys = lines.map(|(number, line)| {
         let why = |error: KeyError| super::pasted::trace_in(line).unwrap_or_else(|| error.to_string());
-        line.parse().map_err(|error| format!("of which line {number} is no key ({})", why(error)))
+        line.parse().map_err(|error| format!("in which line {number} is not a valid key ({})", why(error)))
     });
     keys.collect()
 }
@@ -39,10 +39,11 @@ pub(crate) async fn follow(node: NodeId, file: String, keyring: Arc<Keyring>) {
             Ok(()) => tracing::info!(
                 %node,
                 file,
-                "this node uses the keys that {file:?} has now: it seals with the first, and opens what these seal: {}",
+                "this node reloaded its keys from {file:?}: it encrypts with the first and decrypts with any of these: \
+                 {}",
                 keyring.fingerprints().join(", ")
             ),
-            Err(why) => tracing::warn!(%node, file, "this node keeps its keys, because of {file:?}, {why}"),
+            Err(why) => tracing::warn!(%node, file, "this node keeps its current keys: it cannot use {file:?}, {why}"),
         }
         warn_if_public(&node, &file);
         told = now;
@@ -53,6 +54,7 @@ pub(crate) async fn follow(node: NodeId, file: String, keyring: Arc<Keyring>) {
 fn warn_if_public(node: &NodeId, file: &str) {
     #[cfg(unix)]
     if std::fs::metadata(file).is_ok_and(|about| std::os::unix::fs::MetadataExt::mode(&about) & 0o004 != 0) {
-        tracing::warn!(%node, file, "the mode of {file:?} lets all users of this machine read the keys; `chmod o-r` mends that");
+        tracing::warn!(%node, file, "the mode of {file:?} lets all users of this machine read the keys; fix it with \
+            `chmod o-r`");
     }
 }

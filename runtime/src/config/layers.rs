@@ -118,7 +118,7 @@ impl Layers {
     pub fn flag(mut self, flag: &str, value: Option<&str>) -> Result<Self, ConfigError> {
         let key = flag.trim_start_matches('-').replace('-', "_");
         let Some(setting) = SETTINGS.iter().find(|setting| setting.key.replace('.', "_") == key) else {
-            panic!("the flag {flag} names no setting");
+            panic!("the flag {flag} does not match any setting");
         };
         if let Some(value) = value {
             self.put(setting, &Value::Words(value.to_owned()), Source::Flag(flag.to_owned()))?;
@@ -272,7 +272,7 @@ mod tests {
             ),
             ("require-join = true", "h.toml, line 1: there is no setting `require-join`; did you mean `require_join`?"),
             ("\n[limit]\nx = 1", "h.toml, line 2: there is no setting `limit`; "),
-            ("colour = 1", "h.toml, line 1: there is no setting `colour`; there are name, cluster, listen, "),
+            ("colour = 1", "h.toml, line 1: there is no setting `colour`; expected one of name, cluster, listen, "),
         ];
         for (text, expected) in table {
             let told = from_text(text).unwrap_err().to_string();
@@ -285,14 +285,14 @@ mod tests {
         let table = [
             (
                 "join_timeout = 10",
-                "h.toml, line 1: setting `join_timeout` is 10, but must be a time with its unit, \
-                 such as \"10s\", \"200ms\" or \"10m\"",
+                "h.toml, line 1: setting `join_timeout` is 10, but must be a duration with a unit, such as \"10s\", \
+                 \"200ms\" or \"10m\"",
             ),
             (
                 "home_requires = \"most\"",
                 "h.toml, line 1: setting `home_requires` is \"most\", but must be \"any\" or \"majority\"",
             ),
-            ("\ngrace = \"soon\"", "h.toml, line 2: setting `grace` is \"soon\", but must be a time"),
+            ("\ngrace = \"soon\"", "h.toml, line 2: setting `grace` is \"soon\", but must be a duration"),
             ("seeds = \"a:1\"", "h.toml, line 1: setting `seeds` is \"a:1\", but must be a list of strings"),
             ("require_join = \"yes\"", "h.toml, line 1: setting `require_join` is \"yes\", but must be true or false"),
             ("limits = 3", "h.toml, line 1: there is no setting `limits`"),

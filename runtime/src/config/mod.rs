@@ -170,12 +170,13 @@ impl Config {
             let given = if cluster.keyring.is_none() {
                 "this node has no key"
             } else {
-                "this node's `key_mode` lets others in too"
+                "this node's `key_mode` also admits nodes without a key"
             };
-            let allowed = "false, or `keys` set (`headcount keygen` makes one) and `key_mode` left out, or `listen` an address of this machine alone";
+            let allowed = "false, unless `keys` is set (`headcount keygen` generates a key) and `key_mode` is unset, \
+                or `listen` and `advertise` are loopback addresses";
             return Err(ConfigError::bad_value(
                 "require_key",
-                format!("true, while {given}, and it listens at {listen}"),
+                format!("true, while {given}, and it listens on {listen}"),
                 allowed,
             ));
         }
@@ -198,10 +199,18 @@ impl Config {
     pub fn keys_in_use(&self) -> Result<Vec<Key>, ConfigError> {
         let Some(file) = &self.keys_file else { return Ok(self.keys.clone()) };
         if !self.keys.is_empty() {
-            return Err(ConfigError::bad_value("keys_file", "set, while `keys` is set too", "only one of the two"));
+            return Err(ConfigError::bad_value(
+                "keys_file",
+                "set, while `keys` is set too",
+                "unset; use only one of the two",
+            ));
         }
         if file.parse::<Key>().is_ok() {
-            return Err(ConfigError::bad_value("keys_file", "a key, which is not shown", "a path; `keys` takes keys"));
+            return Err(ConfigError::bad_value(
+                "keys_file",
+                "a key, which is not shown",
+                "a path; to give keys directly, use `keys`",
+            ));
         }
         let unusable =
             |why| ConfigError::bad_value("keys_file", format!("{file:?}, {why}"), "a file with a key on each line");
@@ -218,13 +227,13 @@ impl Config {
         }
         if token.is_none() && !addr.ip().is_loopback() {
             let given = format!("{addr}, while `http_token` is not set");
-            return Err(ConfigError::bad_value("http", given, "an address of this machine alone, or `http_token` set"));
+            return Err(ConfigError::bad_value("http", given, "a loopback address, unless `http_token` is set"));
         }
         if cfg!(not(feature = "http")) {
             return Err(ConfigError::bad_value(
                 "http",
                 "set",
-                "unset, because this program was built without the feature `http`",
+                "unset, because this binary was built without the feature `http`",
             ));
         }
         Ok(ports::each(addr, spare_ports).collect())
@@ -235,12 +244,12 @@ impl Config {
         let Some(directory) = &self.data_dir else { return Ok(()) };
         let (given, allowed) = match self.name.as_deref() {
             _ if directory.as_os_str().is_empty() => ("empty", "a directory"),
-            _ if directory.starts_with("~") => {
-                ("a path that begins with ~, which only a shell replaces", "a whole path")
+            _ if directory.starts_with("~") => ("a path that begins with ~, which only a shell expands", "a full path"),
+            Some("." | "..") => {
+                ("set, while `name` consists only of dots", "set together with a `name` that is a valid directory name")
             }
-            Some("." | "..") => ("set, while `name` is only dots", "set together with a `name` that a folder can have"),
             None if listen.port() == 0 => (
-                "set, while the node has another name at each start",
+                "set, while the node's name changes at every start",
                 "set together with `name`, or with a port in `listen`",
             ),
             Some(_) | None => return Ok(()),
@@ -255,7 +264,7 @@ impl Config {
             let Some(file) = &self.keys_file else { return Ok(None) };
             return Err(ConfigError::bad_value(
                 "keys_file",
-                format!("{file:?}, which has no key"),
+                format!("{file:?}, which contains no key"),
                 "a file with a key on each line",
             ));
         }
@@ -288,13 +297,13 @@ impl Config {
         let refuse = |given: String, allowed: &str| Err(ConfigError::bad_value("voters", given, allowed));
         if !self.voters.is_empty() && self.home_requires != HomeRequires::Majority {
             let given = format!("set, while `home_requires` is {}", self.home_requires);
-            return refuse(given, "unset; voters mean something only where `home_requires` is majority");
+            return refuse(given, "unset; voters apply only when `home_requires` is majority");
         }
         let mut voters = BTreeSet::new();
         for name in &self.voters {
             match NodeId::new(name) {
                 Ok(node) => voters.insert(node),
-                Err(_) => return refuse(format!("{name:?}"), "a list of names of nodes"),
+                Err(_) => return refuse(format!("{name:?}"), "a list of node names"),
             };
         }
         if voters.len() > MAX_VOTERS {
@@ -310,7 +319,7 @@ impl Config {
             Some(url) => Err(ConfigError::bad_value(
                 "backend",
                 redis::without_secrets(url),
-                "unset for a node of a cluster; `NodeBuilder::redis` starts one over a Redis",
+                "unset for a cluster node; use `NodeBuilder::redis` to start a node on the Redis backend",
             )),
         }
     }
@@ -401,7 +410,7 @@ impl Config {
             Err(reason) => Err(ConfigError::bad_value(
                 "redis.root_certificates",
                 format!("{file:?}, which cannot be read: {reason}"),
-                "a file with certificates in PEM",
+                "a file with certificates in PEM format",
             )),
         }
     }
@@ -493,8 +502,8 @@ fn range(key: &'static str, text: &str) -> Result<(SocketAddr, u16), ConfigError
     let range = ports::split(text).and_then(|(first, spare)| Some((first.parse().ok()?, spare)));
     range.ok_or_else(|| {
         let allowed = format!(
-            "an IP address with a port, such as 10.0.0.1:7946 or [fd00::1]:7946, or with a range of at most {MAX_PORTS} ports, the smallest first, \
-             such as 10.0.0.1:7946-7955"
+            "an IP address with a port, such as 10.0.0.1:7946 or [fd00::1]:7946, or with a range of at most \
+             {MAX_PORTS} ports, lowest first, such as 10.0.0.1:7946-7955"
         );
         ConfigError::bad_value(key, format!("{text:?}"), allowed)
     })

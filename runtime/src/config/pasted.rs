@@ -5,7 +5,10 @@
 /// Describes the paste artifact in a line that failed to parse, if there is one.
 pub(super) fn trace_in(line: &str) -> Option<String> {
     if ["```", "~~~"].iter().any(|fence| line.trim_start().starts_with(fence)) {
-        return Some("this is the code fence of a pasted block; remove it, and its partner if there is one".to_owned());
+        return Some(
+            "this is the code fence of a pasted Markdown block; remove it, and the matching fence if there is one"
+                .to_owned(),
+        );
     }
     let mut is_quoted = false;
     for (column, character) in (1..).zip(line.chars()) {

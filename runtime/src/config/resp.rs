@@ -87,16 +87,16 @@ impl RespConfig {
             user.is_empty() || password.is_empty() || !user.bytes().all(|byte| byte.is_ascii_graphic())
         };
         let (key, given, allowed) = match (&self.tls_certificate, &self.tls_key, self.logins("-").position(is_bad)) {
-            (.., Some(0)) if self.password.is_some() => ("resp.password", "empty", "a password, or left out"),
+            (.., Some(0)) if self.password.is_some() => ("resp.password", "empty", "a password, or unset"),
             (.., Some(_)) => {
-                ("resp.users", "a list with something else", "a list of logins, each as \"user:password\"")
+                ("resp.users", "a list with an invalid entry", "a list of logins, each as \"user:password\"")
             }
             (Some(_), None, _) => ("resp.tls_certificate", "set alone", "set together with `resp.tls_key`"),
             (None, Some(_), _) => ("resp.tls_key", "set alone", "set together with `resp.tls_certificate`"),
             _ if self.is_on() && cfg!(not(feature = "resp")) => (
                 if self.listen.is_some() { "resp.listen" } else { "resp.unix_socket" },
                 "set",
-                "unset, because this program was built without the feature `resp`",
+                "unset, because this binary was built without the feature `resp`",
             ),
             _ => return Ok(()),
         };
@@ -112,7 +112,7 @@ impl Config {
         let (addr, spare_ports) = self.local_range("resp.listen", text)?;
         if !addr.ip().is_loopback() && self.resp.logins("").next().is_none() {
             let given = format!("{addr}, while no password is set");
-            let allowed = "an address of this machine alone, or `resp.password` or `resp.users` set";
+            let allowed = "a loopback address, unless `resp.password` or `resp.users` is set";
             return Err(ConfigError::bad_value("resp.listen", given, allowed));
         }
         Ok(ports::each(addr, spare_ports).collect())

@@ -24,16 +24,16 @@ type ReadMember = fn(&MemberDetails) -> Option<f64>;
 
 /// The per-member gauges, each with a function that reads its value if it is known.
 const OF_MEMBERS: &[(&str, &str, ReadMember)] = &[
-    ("headcount_member_up", "Whether this node holds another for alive.", |of| {
+    ("headcount_member_up", "Whether this node considers the member Up.", |of| {
         Some(f64::from(u8::from(of.state == MemberState::Up)))
     }),
-    ("headcount_member_linked", "Whether there is a link with it.", |of| {
+    ("headcount_member_linked", "Whether this node has a link to the member.", |of| {
         Some(f64::from(u8::from(of.linked_for.is_some())))
     }),
-    ("headcount_member_round_trip_seconds", "How long a question to it and its answer take.", |of| {
+    ("headcount_member_round_trip_seconds", "Round-trip time to the member.", |of| {
         of.round_trip.map(|time| time.as_secs_f64())
     }),
-    ("headcount_member_clock_ahead_seconds", "By how much its clock is ahead of this node's.", |of| {
+    ("headcount_member_clock_ahead_seconds", "How far the member's clock is ahead of this node's.", |of| {
         of.clock_ahead_ms.map(|ahead_ms| ahead_ms as f64 / 1000.0)
     }),
 ];
@@ -65,7 +65,7 @@ pub(crate) fn of(node: &Node) -> impl Iterator<Item = Figure> {
     });
     let is_ready = Figure {
         name: "headcount_ready",
-        help: "Whether this node has what the cluster knew when it joined.",
+        help: "Whether this node has loaded the data that the cluster had when it joined.",
         is_counter: false,
         values: Values::OfNode(ready),
     };

@@ -17,41 +17,42 @@ macro_rules! counts {
 
 pub(crate) fn of(NodeStats { presence, cluster }: &NodeStats) -> Vec<Count> {
     counts! {
-        keys = presence.keys => headcount_keys "Keys that hold something, hidden ones included.",
-        rows = presence.rows => headcount_rows "Rows of all keys, hidden ones included.",
+        keys = presence.keys => headcount_keys "Non-empty keys, including hidden ones.",
+        rows = presence.rows => headcount_rows "Entries in all keys, including hidden ones.",
         memory_bytes = presence.memory_bytes => headcount_memory_bytes
-            "What keys and rows take, as the node accounts for them.",
+            "Memory used by keys and entries, as accounted by the node.",
         memory_limit = presence.memory_limit => headcount_memory_limit_bytes
-            "The cap of headcount_memory_bytes, beyond which writes that may add data fail.",
+            "The limit on headcount_memory_bytes, above which writes that may add data fail.",
         owned_rows = presence.owned_rows.iter().map(|(_, rows)| rows).sum::<usize>(),
         type_conflicts = presence.type_conflicts,
-        origins = presence.origins => headcount_origins "Incarnations of nodes that this node keeps track of.",
+        origins = presence.origins => headcount_origins "Node incarnations that this node tracks.",
         subscriptions = presence.subscriptions => headcount_subscriptions "Local subscriptions.",
         watches = presence.watches => headcount_watches "Local watches of keys and prefixes.",
         oplog_bytes = presence.oplog_bytes => headcount_oplog_bytes
-            "Operations that are kept for peers which may have missed them.",
+            "Size of the operation log, which is kept for peers that need to catch up.",
         open_calls = presence.open_calls => headcount_open_calls
-            "Calls to keys' homes and blocked pops that are open here.",
+            "Atomic commands and blocking pops in progress on this node.",
         calls_to_try_again = presence.calls_to_try_again => headcount_calls_to_try_again_total
-            "Calls to keys' homes that failed without effect.",
+            "Atomic commands that failed without effect.",
         calls_of_unknown_outcome = presence.calls_of_unknown_outcome => headcount_calls_of_unknown_outcome_total
-            "Calls to keys' homes that may or may not have been carried out.",
-        queued_bytes = presence.queued_bytes => headcount_queued_bytes "Messages in the longest queue to a peer.",
+            "Atomic commands that may or may not have been executed.",
+        queued_bytes = presence.queued_bytes => headcount_queued_bytes "Size of the longest send queue to a peer.",
         unconfirmed_ops = presence.unconfirmed_ops => headcount_unconfirmed_operations
-            "Own operations that the slowest live peer has not confirmed.",
-        local_ops = presence.local_ops => headcount_local_operations_total "Operations written here.",
-        remote_ops = presence.remote_ops => headcount_remote_operations_total "Operations of peers applied here.",
+            "Local operations that the slowest live peer has not acknowledged.",
+        local_ops = presence.local_ops => headcount_local_operations_total "Operations written on this node.",
+        remote_ops = presence.remote_ops => headcount_remote_operations_total "Operations from peers applied on this \
+            node.",
         duplicate_ops = presence.duplicate_ops,
         repaired_ops = presence.repaired_ops => headcount_repaired_operations_total
-            "Operations served to peers that had missed them.",
+            "Operations resent to peers that had missed them.",
         repaired_bytes = presence.repaired_bytes,
         snapshots_loaded = presence.snapshots_loaded => headcount_snapshots_loaded_total "Snapshots loaded.",
         snapshots_served = presence.snapshots_served => headcount_snapshots_served_total "Snapshots served.",
         snapshot_bytes_served = presence.snapshot_bytes_served,
         messages_published = presence.messages_published => headcount_messages_published_total
-            "Messages published here.",
+            "Messages published on this node.",
         messages_delivered = presence.messages_delivered => headcount_messages_delivered_total
-            "Messages handed to local subscriptions.",
+            "Messages delivered to local subscriptions.",
         messages_dropped = presence.messages_dropped => headcount_messages_dropped_total
             "Messages dropped because a peer or a subscriber was too slow.",
         changes_missed = presence.changes_missed => headcount_changes_missed_total
@@ -59,11 +60,11 @@ pub(crate) fn of(NodeStats { presence, cluster }: &NodeStats) -> Vec<Count> {
         garbage_frames = presence.garbage_frames + cluster.garbage_frames,
         clocks_ahead = presence.clocks_ahead,
         links_up = cluster.links_up => headcount_links "Links with other nodes.",
-        links_lost = cluster.links_lost => headcount_links_lost_total "Links that ended.",
+        links_lost = cluster.links_lost => headcount_links_lost_total "Links that were closed or lost.",
         known_incarnations = cluster.known_incarnations => headcount_known_incarnations
-            "Incarnations that gossip knows. From 500 on the cluster takes no new node.",
+            "Incarnations tracked by gossip. At 500 the cluster refuses new nodes.",
         garbage_handshakes = cluster.garbage_handshakes => headcount_garbage_handshakes_total
-            "Connections that did not begin as a node's or a client's does.",
+            "Connections that did not begin with a valid node or client handshake.",
         garbage_datagrams = cluster.garbage_datagrams,
         dropped_connections = cluster.dropped_connections,
         refused_other_cluster = cluster.refused.other_cluster,
@@ -73,40 +74,40 @@ pub(crate) fn of(NodeStats { presence, cluster }: &NodeStats) -> Vec<Count> {
         refused_cluster_full = cluster.refused.cluster_full,
         oversized_datagrams = cluster.oversized_datagrams,
         unsent_datagrams = cluster.unsent_datagrams,
-        bytes_in = cluster.bytes_in => headcount_received_bytes_total "Bytes that came on links.",
-        bytes_out = cluster.bytes_out => headcount_sent_bytes_total "Bytes that were sent on links.",
+        bytes_in = cluster.bytes_in => headcount_received_bytes_total "Bytes received on links.",
+        bytes_out = cluster.bytes_out => headcount_sent_bytes_total "Bytes sent on links.",
         datagrams_in = cluster.datagrams_in,
         datagrams_out = cluster.datagrams_out,
         reincarnations = cluster.reincarnations => headcount_reincarnations_total
-            "Times that this node came back under a new incarnation.",
-        clients = cluster.clients => headcount_clients "Clients that are connected.",
+            "Times that this node rejoined with a new incarnation.",
+        clients = cluster.clients => headcount_clients "Connected clients.",
         refused_clients = cluster.refused_clients,
         garbage_clients = cluster.garbage_clients,
         unsealed_datagrams = cluster.unsealed_datagrams => headcount_unsealed_datagrams_total
-            "Datagrams that no key of the cluster has opened.",
+            "Datagrams that could not be decrypted with any cluster key.",
         refused_no_key = cluster.refused.no_key => headcount_refused_without_key_total
-            "Connections of processes without a key of the cluster, or with another.",
-        disk_bytes = presence.disk_bytes => headcount_disk_bytes "The length of this node's file in data_dir.",
+            "Connections refused because the cluster key was missing or wrong.",
+        disk_bytes = presence.disk_bytes => headcount_disk_bytes "Size of this node's data file in data_dir.",
         disk_behind_seconds = presence.disk_behind_seconds => headcount_disk_behind_seconds
-            "The time since this node's file was last up to date.",
+            "Time since this node's data file was last up to date.",
         disks_absent = presence.disks_absent => headcount_disks_absent
-            "Nodes with a data_dir that ended without handing their data over, and have not come back.",
+            "Nodes with a data_dir that stopped without handing over their data and have not returned.",
         actors = presence.actors => headcount_actors "Hosted actors on this node, matchmakers included.",
         actor_saved_bytes = presence.actor_saved_bytes => headcount_actor_saved_bytes_total
-            "Bytes that the actors of this node have saved. They go to every node.",
-        resp_connections = presence.resp_connections => headcount_resp_connections "Redis clients that are connected.",
-        resp_commands = presence.resp_commands => headcount_resp_commands_total "Commands of Redis clients.",
+            "Bytes of snapshots saved by this node's actors. They are replicated to every node.",
+        resp_connections = presence.resp_connections => headcount_resp_connections "Connected Redis clients.",
+        resp_commands = presence.resp_commands => headcount_resp_commands_total "Commands received from Redis clients.",
         resp_dropped = presence.resp_dropped => headcount_resp_dropped_total
-            "Redis clients that were refused, or disconnected for garbage or for not reading.",
+            "Redis clients that were refused, or disconnected for protocol errors or for not reading.",
         resp_wrong_logins = presence.resp_wrong_logins => headcount_resp_wrong_logins_total
-            "Logins of Redis clients with a wrong user or password.",
+            "Redis client logins with a wrong user or password.",
         resp_refused = presence.resp_refused => headcount_resp_refused_total
-            "Commands of Redis clients that failed with an error.",
+            "Redis client commands that failed with an error.",
         counter_tombstones = presence.counter_tombstones => headcount_counter_tombstones
-            "Records of deleted counters, kept until the node that counted has seen the deletion.",
+            "Tombstones of deleted counters, kept until the node that incremented them has seen the deletion.",
         compared_rows = presence.compared_rows => headcount_compared_rows_total
-            "Rows that were compared with a peer's in the background.",
+            "Entries compared with a peer's in the background.",
         differing_rows = presence.differing_rows => headcount_differing_rows_total
-            "Compared rows that the peer lacked or stored differently, although both had applied the same writes.",
+            "Compared entries that the peer lacked or stored differently, although both had applied the same writes.",
     }
 }

@@ -290,7 +290,8 @@ impl Node {
     pub fn proceed(&self) -> bool {
         let had_waited = self.shared.write(|state, _| state.proceed());
         if had_waited {
-            tracing::warn!(node = %self.me().node, "this node was told to go on without the rest of its fleet");
+            tracing::warn!(node = %self.me().node, "this node was instructed to proceed without waiting for the \
+                remaining nodes");
             self.shared.wake();
         }
         had_waited
@@ -325,7 +326,7 @@ impl Node {
     pub async fn save(&self, nodes: usize, within: Duration) -> Result<(), SaveError> {
         let not_saved = |saved, reason| SaveError::NotSaved { wanted: nodes, saved, reason };
         if let (Some(saver), 1) = (&self.saver, nodes) {
-            let late = |_| Err(format!("the disk has not answered within {within:?}"));
+            let late = |_| Err(format!("the disk did not respond within {within:?}"));
             return timeout(within, saver.save()).await.unwrap_or_else(late).map_err(|reason| not_saved(0, reason));
         }
         // Each node replies once it has applied the writes in this node's version vector and synced its file. The
@@ -386,7 +387,11 @@ impl Node {
             let (shared, saver) = (Arc::clone(&shared), saver.clone());
             async move {
                 let has_all = shared.wait_until(asked.deadline - Instant::now(), |state| state.knows(&asked.value));
-                if has_all.await { saver.save().await } else { Err("the writes have not arrived in time".to_owned()) }
+                if has_all.await {
+                    saver.save().await
+                } else {
+                    Err("the writes were not replicated in time".to_owned())
+                }
             }
         };
         task.spawn_local(async move {

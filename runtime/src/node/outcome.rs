@@ -70,11 +70,11 @@ impl fmt::Display for StopReason {
         match self {
             Self::Superseded { by } => write!(
                 f,
-                "another live process has the name {}: it runs at {} (incarnation {}); give one of the two another name. Writes \
-                 that this node had not yet sent to other nodes are lost",
+                "another live process has the name {}: it runs at {} (incarnation {}); give each node a unique name. \
+                 Writes that this node had not yet replicated are lost",
                 by.node, by.addr, by.incarnation
             ),
-            Self::Failed => f.write_str("the node's thread has ended; its log says why"),
+            Self::Failed => f.write_str("the node's thread exited; see its log for the reason"),
         }
     }
 }
@@ -94,7 +94,7 @@ pub enum NodeError {
     #[error("{0}")]
     Backend(#[from] headcount_presence::Error),
     /// The HTTP server could not bind its address.
-    #[error("`http` is {addr}, where this node cannot listen: {reason}; another process may have the port")]
+    #[error("cannot listen on {addr} (setting `http`): {reason}; another process may be using the port")]
     Http {
         /// The address.
         addr: SocketAddr,
@@ -126,7 +126,7 @@ pub enum NodeError {
 pub enum SaveError {
     /// Fewer nodes with a `data_dir` are reachable than the caller requested.
     #[error(
-        "too few nodes with a `data_dir` are in reach: {found} of {wanted}; set it on more nodes, or ask for fewer"
+        "too few nodes with a `data_dir` are reachable: {found} of {wanted}; set it on more nodes, or request fewer"
     )]
     TooFewDisks {
         /// The number of nodes requested.

@@ -58,7 +58,8 @@ impl Files {
         let bad_key = |problem: &str, why: &dyn Display| unusable("resp.tls_key", &self.key, problem, why);
         let key = PrivateKeyDer::from_pem_file(&self.key).map_err(|why| {
             bad_key(
-                "must be a readable file with a private key in PEM, without a passphrase (`openssl pkey` removes one)",
+                "must be a readable file with a private key in PEM format, without a passphrase (`openssl pkey` \
+                 removes one)",
                 &why,
             )
         })?;
@@ -77,14 +78,14 @@ impl Files {
     }
 
     fn read_chain(&self, node: &NodeId) -> Result<Vec<CertificateDer<'static>>, NodeError> {
-        const NO_PEM: &str = "must be a readable file with certificates in PEM";
+        const NO_PEM: &str = "must be a readable file with certificates in PEM format";
         let bad_chain = |problem: &str, why: &dyn Display| unusable("resp.tls_certificate", &self.chain, problem, why);
         let chain = CertificateDer::pem_file_iter(&self.chain).and_then(Iterator::collect::<Result<Vec<_>, _>>);
         let chain = chain.map_err(|why| bad_chain(NO_PEM, &why))?;
-        let first = chain.first().ok_or_else(|| bad_chain(NO_PEM, &"it has none"))?;
+        let first = chain.first().ok_or_else(|| bad_chain(NO_PEM, &"it contains none"))?;
         let first = ParsedCertificate::try_from(first).map_err(|why| {
-            let problem = "must begin with a valid X.509 version 3 certificate. `openssl x509 -req` makes version 1 \
-                           unless it gets an extension: issue the certificate again with a subjectAltName (`-extfile`)";
+            let problem = "must begin with a valid X.509 version 3 certificate. `openssl x509 -req` creates version 1 \
+                unless it is given an extension: reissue the certificate with a subjectAltName (`-extfile`)";
             bad_chain(problem, &why)
         })?;
         // The dates are checked before the issuer, so no root is needed. Some clients do not check them at all.

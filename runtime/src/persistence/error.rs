@@ -20,7 +20,7 @@ pub enum DiskError {
         reason: String,
     },
     /// Another node has locked the directory.
-    #[error("{path} is in use by another node of the same name; stop that one, or give this one another `name`")]
+    #[error("{path} is in use by another node with the same name; stop that node, or give this one a different `name`")]
     InUse {
         /// The directory.
         path: PathBuf,
@@ -36,7 +36,9 @@ pub enum DiskError {
         version: u32,
     },
     /// The file belongs to another cluster.
-    #[error("{path} has the data of the cluster {cluster:?}; set `cluster` to that, or choose another `data_dir`")]
+    #[error(
+        "{path} contains data of the cluster {cluster:?}; set `cluster` to that name, or choose another `data_dir`"
+    )]
     OtherCluster {
         /// The file.
         path: PathBuf,
@@ -45,7 +47,8 @@ pub enum DiskError {
     },
     /// The file is a copy of another node's.
     #[error(
-        "{path} was copied from the node {node:?}; put it into the folder of that name and start a node with that `name`. This node needs no file: it gets the data from the others"
+        "{path} was copied from the node {node:?}; move it to the directory of that name and start a node with that \
+         `name`. This node does not need a file: it loads the data from its peers"
     )]
     OtherNode {
         /// The file.
@@ -54,7 +57,8 @@ pub enum DiskError {
         node: String,
     },
     /// The file is corrupt.
-    #[error("{path} is {}. If other nodes have the data, move the file away; otherwise put a backup in its place{}", damage(*.at), rescue(*.at, *.is_whole_before))]
+    #[error("{path} is {}. If other nodes have the data, move the file away; otherwise restore it from a \
+        backup{}", damage(*.at), rescue(*.at, *.is_whole_before))]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -72,10 +76,10 @@ impl DiskError {
 }
 
 fn damage(at: usize) -> String {
-    if at == 0 { "empty, or no file of headcount".to_owned() } else { format!("damaged from byte {at} on") }
+    if at == 0 { "empty, or not a headcount data file".to_owned() } else { format!("corrupt starting at byte {at}") }
 }
 
 fn rescue(at: usize, is_whole_before: bool) -> String {
-    let words = format!(", or keep a copy and cut the file with `truncate -s {at}`, which loses the later writes");
+    let words = format!(", or keep a copy and truncate the file with `truncate -s {at}`, which loses the later writes");
     if is_whole_before { words } else { String::new() }
 }

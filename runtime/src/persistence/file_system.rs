@@ -51,8 +51,9 @@ impl SystemFolder {
         if !path.join(CURRENT).exists()
             && let Some(other) = unused_file(data_dir)
         {
-            warn!(%node, "this node has no file yet, and no process uses {}. If that is its data, stop this node and start \
-                it with the `name` that it had; its file must be in the folder of that name", other.display());
+            warn!(%node, "this node has no data file yet, and no process is using {}. If that is its data, stop this \
+                node and restart it with its previous `name`; its file must be in the directory of that \
+                name", other.display());
         }
         Ok(Self { path, lock: Arc::new(Mutex::new(lock)) })
     }
@@ -87,7 +88,7 @@ impl SystemFolder {
                 }
                 let mut file = private().create(length == 0).append(true).open(self.file(which))?;
                 if file.metadata()?.len() != length {
-                    return Err(io::Error::other("another program has changed the file"));
+                    return Err(io::Error::other("another program modified the file"));
                 }
                 file.write_all(&bytes)
             }

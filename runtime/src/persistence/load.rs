@@ -26,7 +26,7 @@ pub(crate) async fn read(
         let write = Step::Append(Which::Next, 0, empty);
         let steps = vec![Step::Discard, write, Step::Sync(Which::Next), Step::Replace, Step::SyncNames];
         folder.carry_out(steps).await.map_err(unusable)?;
-        info!(%node, "this node begins a new file, {}", path.display());
+        info!(%node, "this node is creating a new data file, {}", path.display());
         return Ok(DataFile { folder, beginning, length, checkpoint_bytes: 0 });
     };
     let format::Content { blocks, whole_from, length } = format::parse(&file, &path, cluster, node.whole())?;
@@ -38,9 +38,10 @@ pub(crate) async fn read(
     let steps = vec![Step::Discard, Step::Cut(length as u64), Step::Sync(Which::Current), Step::SyncNames];
     folder.carry_out(steps).await.map_err(unusable)?;
     if length < file.len() {
-        warn!(%node, "the last {} bytes of {} were not written whole, and are dropped. Unless a crash or a \
-            copy has cut the file, it was damaged, and only other nodes or a backup have those writes", file.len() - length, path.display());
+        warn!(%node, "the last {} bytes of {} are an incomplete write and were discarded. Unless a crash or a partial \
+            copy truncated the file, it is corrupt, and only other nodes or a backup have those \
+            writes", file.len() - length, path.display());
     }
-    info!(%node, "this node has read {}: {length} bytes in {:.1?}", path.display(), began.elapsed());
+    info!(%node, "this node loaded {}: {length} bytes in {:.1?}", path.display(), began.elapsed());
     Ok(DataFile { folder, beginning, length: length as u64, checkpoint_bytes: whole_from as u64 })
 }

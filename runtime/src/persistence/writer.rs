@@ -72,7 +72,7 @@ impl Saver {
         }
         let (waiter, saved) = oneshot::channel();
         drop(self.ask.send(waiter).await);
-        saved.await.unwrap_or_else(|_| Err("the node has ended before its file was up to date".to_owned()))
+        saved.await.unwrap_or_else(|_| Err("the node stopped before its data file was up to date".to_owned()))
     }
 }
 
@@ -208,11 +208,11 @@ impl Writer {
         if let Err(error) = self.write_next(checkpoint).await {
             drop(self.file.folder.carry_out(vec![Step::Discard]).await);
             if self.retry_at.replace(Instant::now() + RETRY).is_none() && self.failure.is_none() {
-                warn!(node = %self.node, "{} grows, because this node cannot write a shorter file beside it: {error}. Make \
-                    room for four times the data", path.display());
+                warn!(node = %self.node, "{} keeps growing, because this node cannot write a compacted file next to \
+                    it: {error}. Free up space for four times the size of the data", path.display());
             }
         } else if self.failure.take().is_some() | self.retry_at.take().is_some() {
-            info!(node = %self.node, "{} was written anew, and has all data", path.display());
+            info!(node = %self.node, "{} was rewritten and is up to date", path.display());
         }
     }
 
@@ -255,7 +255,9 @@ impl Writer {
         let block = format::block(at, content);
         let length = at + block.len() as u64;
         if file == Which::Current && !self.space.admits(length) {
-            return Err(io::Error::other("the volume is nearly full, and the rest is reserved for a shorter file"));
+            return Err(io::Error::other(
+                "the volume is nearly full, and the remaining space is reserved for compaction",
+            ));
         }
         self.carry_out(vec![Step::Append(file, at, block), Step::Sync(file)]).await.map(|()| length)
     }
@@ -265,16 +267,17 @@ impl Writer {
         if let Ok(done) = timeout(SLOW, &mut done).await {
             return done;
         }
-        warn!(node = %self.node, "the disk of {} is slow: one write has taken over {SLOW:?}. The node serves on, and its file \
-            is behind", self.file.folder.path().display());
+        warn!(node = %self.node, "the disk of {} is slow: one write has taken over {SLOW:?}. The node keeps serving, \
+            but its data file is behind", self.file.folder.path().display());
         done.await
     }
 
     fn fail(&mut self, error: &io::Error) {
         let words = format!("{} cannot be written: {error}", self.file.folder.path().display());
         if self.failure.is_none() {
-            error!(node = %self.node, "{words}. The node serves from memory, and tries a new file every {RETRY:?}. Do not \
-                stop all nodes until that has worked; if the disk is full, delete data or make room");
+            error!(node = %self.node, "{words}. The node keeps serving from memory, and tries to write a new file \
+                every {RETRY:?}. Do not stop all nodes until that succeeds; if the disk is full, delete data or free \
+                up space");
         }
         self.failure = Some(words);
     }
@@ -293,7 +296,7 @@ async fn gather(pages: &mut impl Iterator<Item = Vec<u8>>) -> Option<Vec<u8>> {
 }
 
 fn too_slow() -> io::Error {
-    io::Error::other("the disk does not keep up")
+    io::Error::other("the disk cannot keep up with the writes")
 }
 
 /// What the writer publishes about its disk, for `INFO` and the metrics.

@@ -47,7 +47,8 @@ impl Outside {
             self.warn_of_strangers(&node.me());
         }
         if self.keyring.is_none() && self.config.key_mode != KeyMode::default() {
-            warn!(node = %node.me().node, "`key_mode` has no effect without keys, and nothing is sealed; set `keys` or `keys_file`");
+            warn!(node = %node.me().node, "`key_mode` has no effect without keys, and traffic is not encrypted; set \
+                `keys` or `keys_file`");
         }
         if let (Some(file), Some(keyring)) = (&self.config.keys_file, self.keyring) {
             tokio::task::spawn_local(keys::follow(node.me().node, file.clone(), keyring));
@@ -65,12 +66,14 @@ impl Outside {
         match self.keyring.as_ref().map(|keyring| keyring.mode()) {
             None => warn!(
                 node = %me.node,
-                "this node has no key, so everybody who reaches {} can join, read and write everything; set `keys` (`headcount keygen` makes one)",
+                "this node has no key, so anyone who can reach {} can join the cluster and read and write all data; \
+                 set `keys` (`headcount keygen` generates a key)",
                 me.addr
             ),
             Some(KeyMode::Accept | KeyMode::Send) => warn!(
                 node = %me.node,
-                "this node takes part with those who have no key too, because of its `key_mode`; leave that out as soon as all nodes have the key"
+                "this node's `key_mode` also admits nodes and clients that have no key; remove that setting as soon as \
+                 all nodes have the key"
             ),
             Some(KeyMode::Require) => {}
         }

@@ -119,12 +119,14 @@ impl Runner {
         if let Some(saver) = &self.node.saver {
             let within = (flushed_by + LEAVE_DEADLINE / 2 - Instant::now()).max(LAST_SAVE);
             if let Err(error) = self.node.save(1, within).await {
-                tracing::error!(node = %self.node.me().node, "this node leaves with a file that lacks its last writes: {error}");
+                tracing::error!(node = %self.node.me().node, "this node is leaving with a data file that lacks its \
+                    last writes: {error}");
             } else {
                 saver.has_left_whole.store(true, Ordering::Release);
             }
         } else if has_data && parting.confirmed.is_empty() {
-            tracing::warn!(node = %self.node.me().node, "no other node of the fleet has heard the goodbye; if none runs, the data ends with this node");
+            tracing::warn!(node = %self.node.me().node, "no other node acknowledged that this node is leaving; if none \
+                is running, the data is lost when this node stops");
         }
         let unheard_writes = shared.read(|state, _| state.unheard());
         LeaveReport { confirmed: parting.confirmed, unconfirmed: parting.unconfirmed, unheard_writes }
