@@ -86,7 +86,7 @@ impl Caller {
             let item = match update {
                 Update::Event(json) => Piece::Text(json.to_string()),
                 Update::Gap => Piece::Nothing,
-                Update::Failed(reason) => failure("FAILED", format!("the actor could not go on, because {reason}")),
+                Update::Failed(reason) => failure("FAILED", format!("the actor failed because {reason}")),
                 Update::Closed => failure("CLOSED", nodes::LEFT.to_owned()),
             };
             self.mail.room().await;
@@ -183,7 +183,7 @@ pub(crate) fn end_all() {
 
 fn checked(json: String) -> Result<Json, Failure> {
     RawValue::from_string(json)
-        .map_err(|error| Failure::new("ERR".to_owned(), format!("the message is no JSON: {error}")))
+        .map_err(|error| Failure::new("ERR".to_owned(), format!("the message is not valid JSON: {error}")))
 }
 
 fn failed(error: ActorError) -> Failure {

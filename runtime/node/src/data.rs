@@ -103,7 +103,8 @@ impl Data {
 fn no_data(kind: ValueType) -> napi::Error {
     let given = format!("{kind:?}").to_lowercase();
     let words = format!(
-        "a key or a value is a string, a number or a Uint8Array, and this is of the type {given}; JSON.stringify makes a string of most things"
+        "a key or value must be a string, a number or a Uint8Array, but got {given}; use JSON.stringify to store other \
+         values"
     );
     napi::Error::new(Status::InvalidArg, words)
 }

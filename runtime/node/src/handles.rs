@@ -40,7 +40,7 @@ pub(crate) fn add(handle: Handle) -> u32 {
 pub(crate) fn with<R>(number: u32, ask: impl FnOnce(&Handle) -> Result<R, Failure>) -> Result<R, Failure> {
     HANDLES.with_borrow(|handles| match handles.get(number as usize) {
         Some(Some(handle)) => ask(handle),
-        _ => Err(closed("this handle has been ended")),
+        _ => Err(closed("this handle has been closed")),
     })
 }
 

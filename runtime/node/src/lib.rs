@@ -46,7 +46,7 @@ static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
         .thread_name("headcount-waiting")
         .enable_all()
         .build();
-    runtime.expect("a process that can start threads")
+    runtime.expect("failed to start the tokio runtime's threads")
 });
 
 thread_local! {

@@ -162,7 +162,7 @@ test("a mistake is an error with a code and words", async () => {
   await assert.rejects(a.presence.incrby("hash", 1.5), /not an integer/);
   for (const value of [undefined, null, {}, true]) await assert.rejects(a.presence.set("k", value), /a string, a number or a Uint8Array/);
   await assert.rejects(Node.start({ sedes: [] }), /there is no option `sedes`; did you mean `seeds`\?/);
-  await assert.rejects(Node.start({ joinTimeout: 5 }), /the option `joinTimeout` is 5, but must be a time/);
+  await assert.rejects(Node.start({ joinTimeout: 5 }), /the option `joinTimeout` is 5, but must be a duration/);
   await assert.rejects(Node.start({ limits: { maxKeyByte: 5 } }), /did you mean `limits.maxKeyBytes`\?/);
   await assert.rejects(Node.start({ listen: a.me().address }), /another process has this port/);
   const gone = await Node.start({ name: "gone", listen: "127.0.0.1:0" });

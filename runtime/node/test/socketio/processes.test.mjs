@@ -85,9 +85,9 @@ test("a process without sockets reaches them, and so does the program", { timeou
   await gone;
   const refused = spawnSync(process.execPath, [program, "emit", "--connect", all[1].address, "--event", "disconnect"], { encoding: "utf8" });
   assert.notEqual(refused.status, 0);
-  assert.match(refused.stderr, /keeps the event name "disconnect" for itself/);
+  assert.match(refused.stderr, /the event name "disconnect" is reserved/);
   emitter.close();
-  await assert.rejects(Emitter.connect({ nodes: ["127.0.0.1:1"] }), /no node takes this client/);
+  await assert.rejects(Emitter.connect({ nodes: ["127.0.0.1:1"] }), /no node accepted the connection/);
 });
 
 test("nobody waits for a killed server, and its clients are gone", { timeout: 30_000 }, async () => {
