@@ -13,8 +13,7 @@ fn the_demo_tells_its_story_in_plain_lines_and_all_its_checks_hold() {
     let told = String::from_utf8_lossy(&output.stdout);
     let failed = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{told}\n{failed}");
-    for part in ["c is killed without goodbye", "have vanished from every other node", "c is back", "every check held"]
-    {
+    for part in ["c is killed, with", "have disappeared from every other node", "c has rejoined", "all checks passed"] {
         assert!(told.contains(part), "{part:?} is missing in\n{told}");
     }
     assert!(!told.contains('\u{1b}'), "no control sequences without a terminal:\n{told}");

@@ -37,12 +37,12 @@ async fn a_packet_from_a_shell_reaches_a_room_and_a_mistake_is_told() {
 
     let (code, stdout, stderr) = emit(&[&to[..], &["--event", "score", "{n:1}"]].concat());
     assert_eq!((code, &*stdout), (Some(1), ""));
-    assert!(stderr.starts_with("error: the data of an event must be JSON, and this is not: "), "{stderr}");
+    assert!(stderr.starts_with("error: the event data is not valid JSON: "), "{stderr}");
     let (code, _, stderr) = emit(&[&to[..], &["--room", "", "hello"]].concat());
     assert_eq!(code, Some(1));
-    assert!(stderr.contains("cannot be the name of a room"), "{stderr}");
+    assert!(stderr.contains("is not a valid room name"), "{stderr}");
     let (code, _, stderr) = emit(&["--connect", &nodes, "--cluster", "other", "hello"]);
     assert_eq!(code, Some(1));
-    assert!(stderr.starts_with("error: no node takes this client; tried: 2\n"), "{stderr}");
+    assert!(stderr.starts_with("error: no node accepted the connection; tried: 2\n"), "{stderr}");
     assert!(stderr.contains("it belongs to the cluster \"demo\", and not to \"other\""), "{stderr}");
 }

@@ -24,7 +24,7 @@ fn a_node_without_its_fleet_says_why_it_is_not_ready_and_goes_on_when_told_to() 
     assert_eq!(text(&ask(&node, &["PROCEED"])), "OK\n");
     assert!(node.ready().ends_with("by=alone"));
     assert_eq!(get(&door, "/ready", "").0, 200);
-    assert!(text(&ask(&node, &["PROCEED"])).contains("does not wait"));
+    assert!(text(&ask(&node, &["PROCEED"])).contains("is not waiting"));
 }
 
 #[test]

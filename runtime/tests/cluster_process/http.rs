@@ -178,9 +178,9 @@ fn what_is_more_than_a_probe_needs_the_token_where_there_is_one() {
     }
 
     for (settings, words) in [
-        ("http = \"0.0.0.0:1\"", "an address of this machine alone, or `http_token` set"),
+        ("http = \"0.0.0.0:1\"", "a loopback address, unless `http_token` is set"),
         ("http = \"127.0.0.1:1\"\nhttp_token = \"short\"", "must be at least 16 bytes"),
-        (&format!("http = {door:?}"), "where this node cannot listen"),
+        (&format!("http = {door:?}"), "(setting `http`): "),
     ] {
         let mut refused = start(settings);
         assert_eq!(refused.exit().code(), Some(1), "{settings}");

@@ -53,7 +53,7 @@ async fn a_cluster_gets_what_the_redis_has_and_the_importer_leaves() {
     assert_eq!((code, summary.as_str()), (Some(0), "copied 2: 0 strings, 0 sets, 1 hashes, 1 lists\n"), "{error}");
     let (code, summary, error) = told(&import(&url(&server), &b, &[]));
     assert_eq!(code, Some(0), "{error}");
-    assert_eq!(summary, "copied 2: 1 strings, 1 sets, 0 hashes, 0 lists\n2 were there already\n");
+    assert_eq!(summary, "copied 2: 1 strings, 1 sets, 0 hashes, 0 lists\n2 were already present\n");
     for node in [&mut a, &mut b] {
         node.eventually_shows("GET greeting", &["\"hello\\r\\n\\x01\""]);
         node.eventually_shows("SMEMBERS lobby", &["\"alice\"", "\"bob\""]);
@@ -89,7 +89,7 @@ async fn what_cannot_be_taken_is_named_before_and_after_and_the_exit_code_says_s
     a.ask("SET k ours");
     let (code, summary, _) = told(&import(&url(&server), &a, &["--pattern", "k"]));
     assert_eq!(code, Some(1));
-    assert!(summary.ends_with("1 cannot be copied (the cluster has something else under the key): k\n"), "{summary}");
+    assert!(summary.ends_with("1 cannot be copied (the key has a different value in the cluster): k\n"), "{summary}");
     let (code, _, error) = told(&import(&url(&server), &a, &["--pattern", "k", "--replace"]));
     assert_eq!(code, Some(0), "{error}");
     a.eventually_shows("GET k", &["\"v\""]);
@@ -111,7 +111,7 @@ async fn an_importer_killed_with_kill_9_is_run_again_and_nothing_is_doubled() {
     assert!(keys(&mut a) < LISTS, "it was killed in the middle");
     let (code, summary, error) = told(&import(&url(&server), &a, &[]));
     assert_eq!(code, Some(0), "{summary}{error}");
-    assert!(summary.ends_with(" were there already\n"), "{summary}");
+    assert!(summary.ends_with(" were already present\n"), "{summary}");
     for node in [&mut a, &mut b] {
         node.eventually("STATS", "all keys are there", |lines| lines.contains(&format!("keys:{LISTS}")));
         for n in (1..=LISTS).step_by(97) {
@@ -140,7 +140,7 @@ async fn a_redis_killed_in_the_middle_and_a_second_importer_end_with_words() {
     server.kill();
     assert_eq!(importer.exit().code(), Some(1));
     let error = importer.error();
-    assert!(error.contains(&format!("the Redis at 127.0.0.1:{}", server.port)), "{error}");
+    assert!(error.contains(&format!("Redis at 127.0.0.1:{}", server.port)), "{error}");
     assert!(error.contains("run the same import again"), "{error}");
     server.start_again().await;
     fill(&server, 30_000).await;
@@ -163,7 +163,7 @@ async fn a_signal_stops_an_importer_which_says_goodbye_and_how_to_go_on() {
     server.other(&["CLIENT", "PAUSE", "20000", "ALL"]).await; // so that it does not end before
     importer.signal(Signal::INT);
     assert_eq!(importer.exit().code(), Some(130));
-    assert!(importer.log().contains("run the same command again to go on"), "{}", importer.log());
+    assert!(importer.log().contains("run the same command again to resume"), "{}", importer.log());
     a.eventually("MEMBERS", "the importer is gone", |lines| {
         assert_ne!(state_of(lines, "import"), Some("down"), "it says goodbye");
         state_of(lines, "import").is_none()
@@ -180,7 +180,7 @@ async fn an_import_that_cannot_begin_says_why() {
     assert_eq!(summary, "", "nothing was read");
     let wrong = format!("redis://:wrong@127.0.0.1:{}/0", server.port);
     let (code, _, error) = told(&import(&wrong, &a, &["--dry-run"]));
-    assert!(code == Some(1) && error.contains("refuses user or password") && !error.contains("wrong@"), "{error}");
+    assert!(code == Some(1) && error.contains("rejected the user or password") && !error.contains("wrong@"), "{error}");
     let right = format!("redis://:secret@127.0.0.1:{}/0", server.port);
     let mut without_seeds = program();
     let without_seeds = without_seeds.args(["import", &right]).stdin(Stdio::null()).output().unwrap();
@@ -213,7 +213,7 @@ async fn an_import_reads_its_redis_as_the_settings_say() {
     patient.env("HEADCOUNT_REDIS_WAIT_FOR_REDIS", "10m").env("HEADCOUNT_REDIS_CONNECT_TIMEOUT", "300ms");
     patient.args(["import", &format!("redis://127.0.0.1:{port}"), "--dry-run"]);
     let mut patient = Node::spawn(Plan::new("import"), patient);
-    patient.logs("cannot be reached yet; trying again");
+    patient.logs("cannot be reached yet; retrying");
     let _late = Server::start_silent(port, &[]);
     assert!(patient.exit().success(), "{}", patient.log());
 }

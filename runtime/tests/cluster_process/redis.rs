@@ -72,7 +72,7 @@ async fn the_console_is_the_same_and_says_what_there_is_not_over_a_redis() {
     assert_eq!(a.ask("HOMED INCR ticket"), ["(integer) 1"]);
     assert_eq!(b.ask("HOMED INCR ticket"), ["(integer) 2"]);
     assert!(a.ask("OWNED RPUSH jobs x").concat().starts_with("(error) ERR redis: "));
-    assert!(a.ask("DIGEST").concat().starts_with("(error) ERR redis: a digest compares copies"));
+    assert!(a.ask("DIGEST").concat().starts_with("(error) ERR redis: a digest compares replicas"));
     a.ask("OWNED HSET at alice a");
     let stats = a.ask("STATS");
     for line in ["connected:1", "lease_held:1", "owned_rows:1", "topics:0"] {
@@ -95,7 +95,7 @@ async fn a_second_node_of_a_name_is_refused_and_the_first_goes_on() {
     let mut second = spawn("a", &server);
     assert_eq!(second.exit().code(), Some(1));
     let error = second.error();
-    assert!(error.contains("another live process has the name a on the Redis at 127.0.0.1:"), "{error}");
+    assert!(error.contains("another live process has the name a on Redis at 127.0.0.1:"), "{error}");
     assert_eq!(first.ask("SMEMBERS lobby"), ["1) \"alice\""]);
     assert_eq!(first.ask("OWNED SADD lobby bob"), ["(integer) 1"]);
 }
@@ -116,7 +116,7 @@ async fn without_a_redis_a_node_ends_with_words_or_waits_for_it_as_it_was_told()
     command.args(["node", "--name", "a", "--backend", &format!("redis://127.0.0.1:{port}")]);
     command.env("HEADCOUNT_REDIS_WAIT_FOR_REDIS", "10m");
     let mut patient = Node::spawn(Plan::over("a", "waits"), command);
-    patient.logs("cannot be reached yet; trying again");
+    patient.logs("cannot be reached yet; retrying");
     let _server = Server::start_silent(port, &[]);
     patient.ready();
     assert_eq!(patient.ask("INCR n"), ["(integer) 1"]);
@@ -126,11 +126,11 @@ async fn without_a_redis_a_node_ends_with_words_or_waits_for_it_as_it_was_told()
 async fn a_wrong_password_and_an_address_that_is_none_end_a_node_with_words() {
     let server = Server::start_with(&["--requirepass", "secret"]).await;
     let table = [
-        (format!("redis://:wrong@127.0.0.1:{}/0", server.port), "refuses user or password"),
+        (format!("redis://:wrong@127.0.0.1:{}/0", server.port), "rejected the user or password"),
         (url(&server), "password"),
         (
             "http://me:wrong@host".to_owned(),
-            "setting `backend` is \"http://..@host\", but must be \"cluster\", or a Redis's",
+            "setting `backend` is \"http://..@host\", but must be \"cluster\", a Redis URL",
         ),
     ];
     for (address, words) in table {
@@ -209,7 +209,7 @@ async fn a_lease_that_cannot_be_renewed_is_told_of_once_with_the_reason() {
     assert_eq!(node.log().matches("WARN").count(), 1, "{}", node.log());
     server.other(&["CONFIG", "SET", "maxmemory", "0"]).await;
     assert_eq!(node.ask("OWNED SADD lobby bob"), ["(integer) 1"]);
-    node.logs("the lease of this node is renewed again");
+    node.logs("renewal of this node's lease has resumed");
 }
 
 #[tokio::test]

@@ -31,7 +31,7 @@ fn each_kind_of_refusal_is_logged_once_with_the_clients_name_and_all_are_counted
     for command in refused {
         assert!(client.ask(command).starts_with('-'), "{command}");
     }
-    node.logs("SAVE of the client");
+    node.logs("SAVE from the client");
     let lines = node.log_lines("a Redis command was refused");
     assert_eq!(lines.len(), 4, "{lines:#?}");
     assert!(lines.iter().all(|line| line.contains(" name=shop ") && !line.contains("secret")), "{lines:#?}");
@@ -83,7 +83,7 @@ fn sighup_reloads_a_usable_certificate_and_open_connections_continue() {
 
     std::fs::write(&certificate, new.cert.pem()).unwrap();
     node.signal(Signal::HUP);
-    node.logs("keeps its present TLS certificate: setting `resp.tls_key`");
+    node.logs("keeps its current TLS certificate: setting `resp.tls_key`");
     assert_eq!(connect_with_tls(port, &old.cert).ask("INCR n"), ":2");
 
     std::fs::write(&key, new.signing_key.serialize_pem()).unwrap();

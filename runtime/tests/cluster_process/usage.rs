@@ -117,7 +117,7 @@ fn the_end_of_standard_input_closes_the_console_and_the_node_runs_on() {
     first.send("SUBSCRIBE chat\nSADD lobby alice");
     first.close_stdin();
     second.eventually_shows("SMEMBERS lobby", &["\"alice\""]);
-    first.logs("the node runs on");
+    first.logs("the node keeps running");
     assert!(first.runs());
     second.ask("PUBLISH chat hello");
     while first.message() != "message chat \"hello\"" {}

@@ -7,11 +7,11 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
-/// Who is here, on which node, and who must hear about it: presence for a fleet of game servers.
+/// Shared presence, pub/sub and match hosting for game servers, with no Redis to run.
 #[derive(Debug, Parser)]
 #[command(name = "headcount", version, propagate_version = true, arg_required_else_help = true)]
 pub(crate) struct Arguments {
-    /// How much to log on stderr: error, warn, info, debug, trace, off, or directives such as `warn,headcount=debug`
+    /// Log level for stderr: error, warn, info, debug, trace, off, or directives such as `warn,headcount=debug`
     /// [default: info; error for the demo]
     #[arg(long, global = true, env = "HEADCOUNT_LOG", hide_env_values = true, value_name = "LEVEL")]
     pub(crate) log: Option<String>,
@@ -24,117 +24,119 @@ pub(crate) enum Task {
     /// Run one node, with a console on standard input
     #[command(after_long_help = NODE_NOTES)]
     Node(Box<NodeTask>),
-    /// Copy the strings, sets, hashes and lists of a Redis into a running cluster
+    /// Copy strings, sets, hashes and lists from Redis into a running cluster
     #[command(after_long_help = IMPORT_NOTES)]
     Import(Box<ImportTask>),
-    /// Send a packet to the sockets of a running cluster, without becoming a node
+    /// Send a packet to the sockets of a running cluster, without joining it
     #[command(after_long_help = EMIT_NOTES)]
     Emit(EmitTask),
-    /// Ask a running node: MEMBERS, STATS, GET key, and whatever else its console knows
+    /// Send a console command, such as MEMBERS, STATS or GET key, to a running node
     #[command(after_long_help = ASK_NOTES)]
     Ask(AskTask),
-    /// Make a key for a cluster: only nodes that have it take part
+    /// Generate a cluster key, which nodes must then have in order to join
     #[command(after_long_help = KEYGEN_NOTES)]
     Keygen,
-    /// Show a whole cluster at work: nodes, players, a crash, and a check of everything at the end
+    /// Run a demo cluster with simulated players, crash a node, and verify the data at the end
     Demo(DemoTask),
 }
 
 const NODE_NOTES: &str = "\
-A node reads its settings from the configuration file, then from HEADCOUNT_* variables (HEADCOUNT_NAME, HEADCOUNT_SEEDS, \
-HEADCOUNT_LIMITS_MAX_KEY_BYTES, ..), then from flags. A later source overrides an earlier one.
+A node reads its settings from the configuration file, then from HEADCOUNT_* variables (HEADCOUNT_NAME, \
+HEADCOUNT_SEEDS, HEADCOUNT_LIMITS_MAX_KEY_BYTES, ..), then from flags. A later source overrides an earlier one.
 
-Standard input is a console: it takes one command per line, written as for Redis, and HELP lists the commands. On a terminal \
-Ctrl-D makes the node leave. When any other input ends, the console closes and the node runs on. On SIGINT or SIGTERM the node \
-leaves gracefully; on a second signal it stops at once.
+Standard input is a console: it takes one command per line, in Redis syntax, and HELP lists the commands. On a \
+terminal, Ctrl-D makes the node leave. When any other input ends, the console closes and the node keeps running. On \
+SIGINT or SIGTERM the node leaves gracefully; on a second signal it stops immediately.
 
-Two nodes on one machine. Both have the same seeds, so that either finds the other when it starts again:
+Two nodes on one machine. Both have the same seeds, so that either finds the other after a restart:
   headcount node --name a --listen 127.0.0.1:7946 --seeds 127.0.0.1:7946,127.0.0.1:7947
   headcount node --name b --listen 127.0.0.1:7947 --seeds 127.0.0.1:7946,127.0.0.1:7947
 
-A node that answers Redis clients:
+A node that serves Redis clients:
   headcount node --name a --resp-listen 127.0.0.1:6379
 
-A node that keeps its data in a Redis:
+A node that stores its data in Redis:
   headcount node --name a --backend redis://127.0.0.1:6379/0";
 
 #[derive(Debug, Default, Args)]
 pub(crate) struct NodeTask {
-    /// The node's name, unique among live nodes, at most 63 bytes [default: host name and port; over a Redis, host name
-    /// and a random number]
+    /// The node's name, unique among live nodes, at most 63 bytes [default: host name and port; on the Redis backend,
+    /// host name and a random number]
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// Where to listen, UDP and TCP alike; of a range of ports, such as 127.0.0.1:7946-7955, the first that is free,
-    /// which is then added to the name [default: 127.0.0.1:7946]
+    /// The address to listen on, for both UDP and TCP. With a range of ports, such as 127.0.0.1:7946-7955, the first
+    /// free port is used and appended to the name [default: 127.0.0.1:7946]
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) listen: Option<String>,
     #[command(flatten)]
     pub(crate) cluster: ClusterFlags,
-    /// Where to answer HTTP: /health, /ready, /metrics, /members and /stats [default: nowhere]
+    /// The address for HTTP: the dashboard, /health, /ready, /metrics, /members and /stats [default: disabled]
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) http: Option<String>,
-    /// Where to answer Redis clients, such as 127.0.0.1:6379. Where other machines reach it, it needs a password in
-    /// `HEADCOUNT_RESP_PASSWORD` or the configuration file [default: nowhere]
+    /// The address for Redis clients, such as 127.0.0.1:6379. A non-loopback address requires a password in
+    /// `HEADCOUNT_RESP_PASSWORD` or the configuration file [default: disabled]
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) resp_listen: Option<String>,
-    /// Exit when no seed is reached, instead of going on alone
+    /// Exit if no seed is reached, instead of continuing alone
     #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) require_join: Option<String>,
-    /// How many nodes belong together; this one is ready once more than half of them have met [default: it waits for
-    /// no number]
+    /// The expected number of nodes; this node is ready once more than half of them have connected [default: do not
+    /// wait for a quorum]
     #[arg(long, value_name = "NODES")]
     pub(crate) fleet_size: Option<String>,
-    /// Keep the data on disk, in a folder with the node's name below this directory [default: in memory only]
+    /// Persist the data in a subdirectory of this directory, named after the node [default: in memory only]
     #[arg(long, value_name = "DIRECTORY")]
     pub(crate) data_dir: Option<String>,
-    /// Where the data is: `cluster`, or a Redis as redis://user:password@host:port/database. Other users of the machine
-    /// can see flags, so put a password into `HEADCOUNT_BACKEND` or the configuration file [default: cluster]
+    /// Where the data is stored: `cluster`, or a Redis URL, redis://user:password@host:port/database. Other users of
+    /// the machine can see flags, so put a URL with a password in `HEADCOUNT_BACKEND` or the configuration file
+    /// [default: cluster]
     #[arg(long, value_name = "cluster|REDIS-URL")]
     pub(crate) backend: Option<String>,
-    /// Do not read standard input; a node in the background of a terminal needs this
+    /// Do not read standard input; required when the node runs as a background job of a terminal
     #[arg(long)]
     pub(crate) no_console: bool,
 }
 
-/// How to become a member of a cluster.
+/// Options for joining a cluster.
 #[derive(Debug, Default, Args)]
 pub(crate) struct ClusterFlags {
-    /// The address at which other nodes reach this one; without a port that is the same [default: the listen address]
+    /// The address at which other nodes reach this one; the port defaults to the listen port [default: the listen
+    /// address]
     #[arg(long, value_name = "IP[:PORT]")]
     pub(crate) advertise: Option<String>,
-    /// Nodes through which to find the cluster, separated by commas, also with a range of ports; a few are enough,
-    /// and all nodes should have the same
+    /// Comma-separated nodes through which to join the cluster; port ranges are allowed. A few are enough, and all
+    /// nodes should use the same list
     #[arg(long, value_name = "HOST:PORT,..")]
     pub(crate) seeds: Option<String>,
     /// The cluster's name; nodes of different clusters refuse each other [default: headcount]
     #[arg(long)]
     pub(crate) cluster: Option<String>,
-    /// A TOML file with settings
+    /// A TOML configuration file
     #[arg(long, value_name = "FILE", env = "HEADCOUNT_CONFIG", hide_env_values = true)]
     pub(crate) config: Option<PathBuf>,
-    /// How long to look for a seed before going on alone [default: 10s]
+    /// How long to try to reach a seed before continuing alone [default: 10s]
     #[arg(long, value_name = "TIME")]
     pub(crate) join_timeout: Option<String>,
-    /// Whether pops, locks and homed counters need a majority of the nodes to be up; the same on all nodes
-    /// [default: any]
+    /// Whether atomic commands (pops, locks and atomic counters) require a majority of the nodes to be up; must be the
+    /// same on all nodes [default: any]
     #[arg(long, value_name = "any|majority")]
     pub(crate) home_requires: Option<String>,
-    /// The nodes that a majority is counted among, by name, separated by commas [default: all]
+    /// Comma-separated names of the nodes that count towards a majority [default: all]
     #[arg(long, value_name = "NAMES")]
     pub(crate) voters: Option<String>,
 }
 
 const IMPORT_NOTES: &str = "\
-The import joins the cluster as a node named `import`, copies the keys, waits until other nodes have all of them, and leaves. It \
-only reads the Redis. Keys keep their expiry, rounded up to a second. What headcount nodes own in that Redis becomes shared data, so \
-stop those nodes first.
+The import joins the cluster as a node named `import`, copies the keys, waits until they are replicated to other \
+nodes, and leaves. It only reads from Redis. Keys keep their expiry, rounded up to a second. Ephemeral entries that \
+headcount nodes own in that Redis become shared data, so stop those nodes first.
 
-These settings of [redis] apply: `key_prefix` (the import takes only keys that begin with it, and removes it), `root_certificates`, \
-`connect_timeout`, `command_timeout` (at least 30s) and `wait_for_redis`.
+These settings of [redis] apply: `key_prefix` (only keys with this prefix are copied, and the prefix is removed), \
+`root_certificates`, `connect_timeout`, `command_timeout` (at least 30s) and `wait_for_redis`.
 
-After an interruption, run the same import again: it skips keys that are complete, and adds what others lack. It refuses a key that holds \
-something else in the cluster, unless --replace is given. The exit code is 0 when every key was copied, 1 when a key could not be copied or \
-something failed, and 130 when the import was stopped.
+After an interruption, run the same import again: it skips complete keys and completes partial ones. It refuses a \
+key that has a different value in the cluster, unless --replace is given. The exit code is 0 if every key was \
+copied, 1 if a key could not be copied or an error occurred, and 130 if the import was interrupted.
 
   headcount import redis://127.0.0.1:6379/0 --dry-run
   headcount import redis://127.0.0.1:6379/0 --seeds 127.0.0.1:7946 --cluster demo --pattern 'room*'";
@@ -143,8 +145,8 @@ something failed, and 130 when the import was stopped.
 #[cfg_attr(not(feature = "redis"), allow(dead_code))]
 #[derive(Debug, Args)]
 pub(crate) struct ImportTask {
-    /// The Redis to copy from: redis://user:password@host:port/database; rediss:// is TLS. Other users of the machine
-    /// can see arguments, so put an address with a password into `HEADCOUNT_IMPORT_FROM`
+    /// The Redis server to copy from: redis://user:password@host:port/database, or rediss:// for TLS. Other users of
+    /// the machine can see arguments, so put a URL with a password in `HEADCOUNT_IMPORT_FROM`
     #[arg(env = "HEADCOUNT_IMPORT_FROM", hide_env_values = true, value_name = "REDIS-URL")]
     pub(crate) from: String,
     /// Copy only the keys that match this glob
@@ -153,33 +155,35 @@ pub(crate) struct ImportTask {
     /// Copy nothing, and report which keys could be copied; needs no cluster
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Replace what the cluster holds under a key by what the Redis holds
+    /// Overwrite keys that have a different value in the cluster
     #[arg(long)]
     pub(crate) replace: bool,
-    /// Copy sorted sets of whole numbers too, as the hashes that rankings and Redis clients read
+    /// Also copy sorted sets with integer scores, as the hashes that leaderboards and Redis clients read
     #[arg(long)]
     pub(crate) sorted_sets: bool,
-    /// Where to listen while copying, UDP and TCP alike [default: a free port of the address that reaches the seeds]
+    /// The address to listen on while copying, for both UDP and TCP [default: a free port on the address that reaches
+    /// the seeds]
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) listen: Option<String>,
     #[command(flatten)]
     pub(crate) cluster: ClusterFlags,
 }
 
-const KEYGEN_NOTES: &str = "\
-Give the key to all nodes as `keys` in the configuration file, as HEADCOUNT_KEYS, or as a line of the file that `keys_file` names. A running \
-fleet gets its first key, and another one later, without a standstill: docs/keys.md has the steps.";
+const KEYGEN_NOTES: &str = "Give the key to all nodes as `keys` in the configuration file, as HEADCOUNT_KEYS, or as a \
+    line of the file that `keys_file` names. To add or rotate a key in a running cluster without downtime, see \
+    docs/keys.md.";
 
 const EMIT_NOTES: &str = "\
-In a cluster with a key the program reads it from HEADCOUNT_KEYS or HEADCOUNT_KEYS_FILE.
+If the cluster has a key, it is read from HEADCOUNT_KEYS or HEADCOUNT_KEYS_FILE.
 
-The exit code is 0 when every node that has such sockets has given them the packet, and 1 otherwise, with the reason on stderr.
+The exit code is 0 if every node with matching sockets has delivered the packet to them, and 1 otherwise, with the \
+reason on stderr.
 
   headcount emit --connect 127.0.0.1:7946 --cluster demo --room game-1 --event score '{\"n\":1}'";
 
 #[derive(Debug, Args)]
 pub(crate) struct EmitTask {
-    /// Nodes to send it through, separated by commas; the first that answers is used
+    /// Comma-separated nodes to send the packet through; the first that responds is used
     #[arg(long, required = true, value_delimiter = ',', value_name = "HOST:PORT,..")]
     pub(crate) connect: Vec<String>,
     /// The cluster's name
@@ -188,47 +192,48 @@ pub(crate) struct EmitTask {
     /// The namespace of the sockets
     #[arg(long, default_value = "/")]
     pub(crate) namespace: String,
-    /// Only sockets in this room; with several, those in any of them
+    /// Send only to sockets in this room; if repeated, to sockets in any of the rooms
     #[arg(long)]
     pub(crate) room: Vec<String>,
-    /// No socket in this room; may be repeated
+    /// Exclude the sockets in this room; may be repeated
     #[arg(long, value_name = "ROOM")]
     pub(crate) except: Vec<String>,
     /// The event's name. The packet is then the JSON array of the name and DATA
     #[arg(long, value_name = "NAME")]
     pub(crate) event: Option<String>,
-    /// The packet; with --event a JSON value, which may be left out
+    /// The packet; with --event, an optional JSON value
     #[arg(required_unless_present = "event", allow_negative_numbers = true)]
     pub(crate) data: Option<String>,
 }
 
 const ASK_NOTES: &str = "\
-Without COMMAND the program answers line after line of its standard input, until that ends or a line says QUIT. After a \
-SUBSCRIBE it prints messages until it is stopped, or the node is. In a cluster with a key the program reads it from HEADCOUNT_KEYS or HEADCOUNT_KEYS_FILE. The exit code is 1 when the node's last answer is an error, or when \
-there is none.
+Without COMMAND, commands are read from standard input, one per line, until end of input or QUIT. After a SUBSCRIBE, \
+messages are printed until this process or the node is stopped. If the cluster has a key, it is read from \
+HEADCOUNT_KEYS or HEADCOUNT_KEYS_FILE. The exit code is 1 if the node's last reply is an error, or if the node does \
+not reply.
 
   headcount ask 127.0.0.1:7946 MEMBERS
   headcount ask --cluster demo 127.0.0.1:7946 SADD lobby 'alice b.'";
 
 #[derive(Debug, Args)]
 pub(crate) struct AskTask {
-    /// The node to ask; of several, separated by commas, the first that answers
+    /// The node to connect to; with a comma-separated list, the first that responds is used
     #[arg(value_name = "HOST:PORT,..")]
     pub(crate) nodes: String,
     /// The cluster's name
     #[arg(long, env = "HEADCOUNT_CLUSTER", hide_env_values = true, default_value = "headcount")]
     pub(crate) cluster: String,
-    /// What to ask, as it is typed at the console. Options go before the node: what follows it is the command
+    /// The command, as typed at the console. Put options before the node: everything after it is part of the command
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "COMMAND")]
     pub(crate) command: Vec<String>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct DemoTask {
-    /// How many nodes, 2 to 16
+    /// Number of nodes, 2 to 16
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(2..=16))]
     pub(crate) nodes: u8,
-    /// How many seconds the players play, 4 to 3600; the crash and the checks take additional time
+    /// Playing time in seconds, 4 to 3600; the crash and the checks take additional time
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(4..=3600))]
     pub(crate) seconds: u16,
 }

@@ -79,7 +79,7 @@ impl Talk {
             match line {
                 Some(Line::Text(line)) if request(&line) == Some(Request::Quit) => return Ok(is_fine),
                 Some(Line::Text(line)) => is_fine = self.ask(&line).await?,
-                Some(Line::TooLong) => return Err(failure("a line is longer than any command")),
+                Some(Line::TooLong) => return Err(failure("the input line exceeds the maximum command length")),
                 None if self.is_listening && !input.is_terminal() => return Err(self.listen_on().await),
                 None => return Ok(is_fine),
             }

@@ -46,16 +46,16 @@ pub(crate) fn key() -> Result<Option<Key>, ConfigError> {
 fn packet(event: Option<&str>, data: Option<String>) -> Result<String, String> {
     let Some(event) = event else { return Ok(data.unwrap_or_default()) };
     if Emitter::RESERVED_EVENTS.contains(&event) {
-        return Err(format!("Socket.IO keeps the event name {event:?} for itself; choose another"));
+        return Err(format!("the event name {event:?} is reserved by Socket.IO; choose another"));
     }
     let event = serde_json::Value::from(event);
     let Some(data) = data else { return Ok(format!("[{event}]")) };
     // Validate without re-encoding, so that numbers keep all their digits.
     match serde_json::from_str::<IgnoredAny>(&data) {
         Ok(_) => Ok(format!("[{event},{}]", data.trim())),
-        Err(error) => Err(format!(
-            "the data of an event must be JSON, and this is not: {error}; a text needs quotes of its own, as in '\"text\"'"
-        )),
+        Err(error) => {
+            Err(format!("the event data is not valid JSON: {error}; a string needs its own quotes, as in '\"text\"'"))
+        }
     }
 }
 
@@ -78,7 +78,7 @@ mod tests {
         assert_eq!(super::packet(Some("tick"), None).unwrap(), r#"["tick"]"#);
         assert_eq!(packet(None, "{n:1}").unwrap(), "{n:1}");
         for wrong in ["{n:1}", "text", "", "1,2", "{\"n\":1"] {
-            assert!(packet(Some("score"), wrong).unwrap_err().contains("must be JSON"), "{wrong}");
+            assert!(packet(Some("score"), wrong).unwrap_err().contains("not valid JSON"), "{wrong}");
         }
     }
 

@@ -86,13 +86,12 @@ async fn join(task: &ImportTask, mut config: Config) -> Result<Option<Node>, Fai
         return Ok(None);
     }
     if config.redis.url.is_some() {
-        return Err(failure(
-            "an import copies into a cluster, but the setting `backend` is a Redis; remove that setting",
-        ));
+        return Err(failure("an import copies into a cluster, but `backend` is set to Redis; remove that setting"));
     }
     if config.seeds.is_empty() {
         return Err(failure(
-            "an import needs a node of the cluster to copy into (--seeds 127.0.0.1:7946), or --dry-run, which only reads the Redis",
+            "an import needs a node of the target cluster (--seeds 127.0.0.1:7946), or --dry-run, which only reads \
+             from Redis",
         ));
     }
     // An importer without a cluster is useless.
@@ -124,7 +123,7 @@ async fn leave(node: Node) {
 }
 
 fn stopped(signal: &str, keys: u64) -> ExitCode {
-    let again = "run the same command again to go on: it skips what it has copied";
+    let again = "run the same command again to resume: it skips keys that are already copied";
     warn!("{signal}: the import stopped after {} keys; {again}", HumanCount(keys));
     ExitCode::from(STOPPED)
 }
@@ -193,9 +192,9 @@ fn summary(report: &ImportReport, dry_run: bool) -> String {
         of(Type::List),
     );
     for (count, what) in [
-        (report.present, "were there already"),
+        (report.present, "were already present"),
         (report.gone, "expired or were removed before they were read"),
-        (report.skipped, "are records of owners, which only a node over that Redis can use"),
+        (report.skipped, "are ownership records, which only a node on that Redis backend can use"),
     ] {
         if count > 0 {
             // Writing to a `String` cannot fail.
@@ -231,8 +230,8 @@ mod tests {
         (refused.count, refused.examples) = (12, vec!["ranks".into(), "odd key".into()]);
         assert_eq!(
             summary(&report, false),
-            "copied 1,200: 0 strings, 1,200 sets, 0 hashes, 0 lists\n3 were there already\n\
-             12 cannot be copied (type zset; headcount has strings, sets, hashes and lists): ranks, \"odd key\", ..\n"
+            "copied 1,200: 0 strings, 1,200 sets, 0 hashes, 0 lists\n3 were already present\n12 cannot be copied (type \
+             zset; headcount has strings, sets, hashes and lists): ranks, \"odd key\", ..\n"
         );
     }
 

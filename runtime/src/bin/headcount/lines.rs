@@ -91,8 +91,7 @@ impl Shared {
             // A closed stderr is not fatal.
             let _ = sink.write_all(&text);
             if dropped > 0 {
-                let _ =
-                    writeln!(sink, "warning: {dropped} lines of this log were dropped, because its reader stood still");
+                let _ = writeln!(sink, "warning: {dropped} lines of this log were dropped because its reader stalled");
             }
             let _ = sink.flush();
         }

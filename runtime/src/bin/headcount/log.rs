@@ -55,8 +55,8 @@ fn filter(level: &str) -> Result<EnvFilter, String> {
 fn bad(level: &str) -> String {
     let level: String = level.chars().take(64).collect();
     format!(
-        "log level {level:?} (from --log or HEADCOUNT_LOG) is none of error, warn, info, debug, trace, off, \
-         or directives such as warn,headcount=debug"
+        "invalid log level {level:?} (from --log or HEADCOUNT_LOG); use error, warn, info, debug, trace, off, or \
+         directives such as warn,headcount=debug"
     )
 }
 

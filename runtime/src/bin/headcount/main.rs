@@ -42,7 +42,7 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let mut lines = match Lines::to(std::io::stderr()) {
         Ok(lines) => lines,
-        Err(reason) => return failure(&format!("cannot start the thread of the log: {reason}")),
+        Err(reason) => return failure(&format!("cannot start the logging thread: {reason}")),
     };
     if let Err(reason) = log::start(arguments.log.as_deref(), &arguments.task, &lines) {
         return usage(&reason);
@@ -50,7 +50,7 @@ fn main() -> ExitCode {
     // The node has its own thread. This one runs the console or the demo's players.
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
-        Err(reason) => return failure(&format!("cannot start the program's runtime: {reason}")),
+        Err(reason) => return failure(&format!("cannot start the tokio runtime: {reason}")),
     };
     let end = match arguments.task {
         Task::Node(task) => runtime.block_on(node::run(&task)),

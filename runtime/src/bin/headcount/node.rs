@@ -25,8 +25,8 @@ pub(crate) const STOPPED: u8 = 130;
 
 /// The error if Redis is needed but the feature was not compiled in.
 #[cfg(not(feature = "redis"))]
-pub(crate) const WITHOUT_REDIS: &str = "this program was built without the cargo feature `redis`, so it cannot use a Redis; build it again with the default \
-     features: cargo install --path runtime";
+pub(crate) const WITHOUT_REDIS: &str = "this binary was built without the cargo feature `redis`, so it cannot use \
+    Redis; rebuild it with the default features: cargo install --path runtime";
 
 /// A fatal error, printed as an `error:` line.
 pub(crate) type Failure = Box<dyn Display>;
@@ -67,7 +67,7 @@ fn warn_of_idle_redis_settings(config: &Config) {
         ""
     };
     warn!(
-        "these settings have no effect, because `backend` says another place; `backend = \"redis\"` uses them: {}{hint}",
+        "these settings have no effect, because they apply only with `backend = \"redis\"`: {}{hint}",
         idle.join(", ")
     );
 }
@@ -81,10 +81,13 @@ async fn over_redis(
 ) -> Result<ExitCode, Failure> {
     let idle = config.idle_over_redis();
     if !idle.is_empty() {
-        warn!("nodes over a Redis find each other through it, so these settings have no effect: {}", idle.join(", "));
+        warn!(
+            "nodes on the Redis backend discover each other through Redis, so these settings have no effect: {}",
+            idle.join(", ")
+        );
     }
     let Some(options) = config.redis_options().map_err(failure)? else {
-        unreachable!("it has an address, or this would not have been called");
+        unreachable!("this function is only called when a Redis address is configured");
     };
     match start(Box::pin(NodeBuilder::from(config).redis(options).start()), signals).await? {
         Some(node) => live(node, task, signals, reloads).await,
@@ -105,7 +108,7 @@ async fn start<N>(
     tokio::select! {
         biased;
         signal = signals.next() => {
-            info!("{signal}: the program stops before the node has started");
+            info!("{signal}: exiting before the node has started");
             Ok(None)
         }
         started = starting => started.map(Some).map_err(failure),
@@ -139,8 +142,8 @@ async fn live(
 fn reload(node: &impl Served) {
     match node.reload_tls() {
         Ok(true) => info!("SIGHUP: the TLS certificate was reloaded, and new Redis connections use it"),
-        Ok(false) => info!("SIGHUP: this node has no TLS certificate to reload; SIGTERM makes it leave"),
-        Err(error) => warn!("SIGHUP: the node keeps its present TLS certificate: {error}"),
+        Ok(false) => info!("SIGHUP: this node has no TLS certificate to reload; send SIGTERM to stop it"),
+        Err(error) => warn!("SIGHUP: the node keeps its current TLS certificate: {error}"),
     }
 }
 
@@ -204,7 +207,9 @@ async fn serve(node: &impl Served, with_console: bool, output: &Output) -> Told 
             match Console::new(node, output, ready).run(input).await {
                 End::Quit => return Told::Console("QUIT"),
                 End::TerminalClosed => return Told::Console("Ctrl-D"),
-                End::InputClosed => info!("the console's input has ended; the node runs on until a signal"),
+                End::InputClosed => {
+                    info!("the console's input has ended; the node keeps running until it receives a signal")
+                }
             }
         }
         std::future::pending().await
@@ -222,7 +227,7 @@ async fn leave(node: impl Served, told: &str, signals: &mut Signals) -> ExitCode
     tokio::select! {
         biased;
         signal = signals.next_again() => {
-            warn!("{signal} again: the program stops without waiting for its peers");
+            warn!("{signal} again: exiting without waiting for peers");
             ExitCode::from(STOPPED)
         }
         undone = node.leave() => {

@@ -113,7 +113,7 @@ impl Served for RedisNode {
 
     async fn leave(self) -> Option<String> {
         let failed = self.leave().await.err()?;
-        Some(format!("this node could not tell the Redis that it leaves: {failed}"))
+        Some(format!("this node could not deregister from Redis: {failed}"))
     }
 }
 

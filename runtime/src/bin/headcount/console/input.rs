@@ -36,7 +36,7 @@ impl Input {
         let (sender, lines) = mpsc::channel(MAX_WAITING_LINES);
         let read = move || read_all(&mut io::stdin().lock(), MAX_LINE_BYTES, |line| sender.blocking_send(line).is_ok());
         if let Err(reason) = std::thread::Builder::new().name("console-input".to_owned()).spawn(read) {
-            warn!("no console: cannot start a thread to read standard input: {reason}");
+            warn!("the console is disabled: cannot start a thread to read standard input: {reason}");
         }
         Self { lines, is_terminal: io::stdin().is_terminal() }
     }

@@ -72,7 +72,7 @@ impl<'a, N: Served> Console<'a, N> {
                 biased;
                 answer = self.answer_line(line) => answer,
                 () = closed(&mut input, &mut typed_ahead), if is_terminal => {
-                    self.output.print(reply::error("ERR the terminal was closed before this command was answered")).await;
+                    self.output.print(reply::error("ERR the terminal was closed before this command completed")).await;
                     return End::TerminalClosed;
                 }
             };
@@ -91,7 +91,9 @@ impl<'a, N: Served> Console<'a, N> {
     async fn answer_line(&mut self, line: Line) -> Result<String, Quit> {
         match line {
             Line::Text(text) => self.answer(&text).await,
-            Line::TooLong => Ok(reply::error(&format!("ERR a line has at most {} bytes", input::MAX_LINE_BYTES))),
+            Line::TooLong => {
+                Ok(reply::error(&format!("ERR the line exceeds the limit of {} bytes", input::MAX_LINE_BYTES)))
+            }
         }
     }
 

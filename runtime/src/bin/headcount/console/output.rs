@@ -32,7 +32,7 @@ impl Output {
         let (texts, waiting) = mpsc::channel(MAX_WAITING_TEXTS);
         let write = move || write_all(&mut io::stdout().lock(), waiting);
         if let Err(reason) = std::thread::Builder::new().name("console-output".to_owned()).spawn(write) {
-            warn!("no console: cannot start a thread to write standard output: {reason}");
+            warn!("the console is disabled: cannot start a thread to write standard output: {reason}");
         }
         Self { texts }
     }
@@ -59,7 +59,7 @@ impl Output {
     /// Waits until what was printed is written, but not longer than `most`.
     pub(crate) async fn finish(&self, most: Duration) {
         if tokio::time::timeout(most, self.written()).await.is_err() {
-            warn!("nobody reads standard output; the program ends without its last replies");
+            warn!("standard output is not being read; exiting without printing the last replies");
         }
     }
 }
@@ -80,7 +80,7 @@ fn write_all(output: &mut impl Write, mut waiting: mpsc::Receiver<Message>) {
             }),
         };
         if let Err(reason) = written {
-            warn!("standard output is closed ({reason}); nothing more is printed");
+            warn!("standard output is closed ({reason}); further output is discarded");
             return;
         }
     }

@@ -39,10 +39,10 @@ impl Summary {
     /// [`Failure::Command`] only; a difference is part of the summary.
     pub(super) async fn gather(stage: &mut Stage, vanishing: Vanishing) -> Result<Self, Failure> {
         stage.players.pause_all();
-        stage.tell("the players stop; every node is compared with what they did");
+        stage.tell("the players stop; checking every node's data against their actions");
         let stopped = Instant::now();
         // After a timeout, the checks below report the differences.
-        let agreed = stage.wait_until("all nodes agree", async |stage| Ok(agree(stage))).await;
+        let agreed = stage.wait_until("all nodes converge", async |stage| Ok(agree(stage))).await;
         let took = stopped.elapsed().as_secs_f64();
         if let Err(failure @ (Failure::Command(_) | Failure::Start { .. })) = agreed {
             return Err(failure);
@@ -88,7 +88,7 @@ async fn counters(stage: &Stage) -> Result<Check, Failure> {
         }
     }
     let count = stage.players.books().len();
-    Ok(Check { what: format!("all {count} counters show on every node what was added, {added} in sum"), differs })
+    Ok(Check { what: format!("all {count} counters have the expected value on every node, {added} in total"), differs })
 }
 
 async fn lobbies(stage: &Stage) -> Result<Check, Failure> {
@@ -111,7 +111,7 @@ async fn lobbies(stage: &Stage) -> Result<Check, Failure> {
 fn chat(stage: &Stage) -> Check {
     let survivors = stage.fleet.last();
     let said: u64 = (0..survivors).map(|speaker| stage.players.said(speaker)).sum();
-    let what = format!("each of {} messages on the other nodes was heard once on each", HumanCount(said));
+    let what = format!("each of {} messages between the surviving nodes was received once on each", HumanCount(said));
     Check { what, differs: unheard(stage) }
 }
 
@@ -128,7 +128,7 @@ fn unheard(stage: &Stage) -> Vec<String> {
             if arrived != said {
                 let missed = heard.missed;
                 differs.push(format!(
-                    "{} heard {arrived} of {said} messages from {name}, and counted {missed} as missed",
+                    "{} received {arrived} of {said} messages from {name}, and counted {missed} as missed",
                     stage.fleet.name(listener)
                 ));
             }
@@ -141,14 +141,14 @@ fn shown(stage: &Stage, vanishing: &Vanishing, took: f64) -> Vec<String> {
     let Vanishing { node, players, after } = vanishing;
     let mut shown = vec![
         format!(
-            "{node} was killed without goodbye; its {players} players vanished elsewhere in {:.1} s",
+            "{node} was killed; its {players} players disappeared from the other nodes in {:.1} s",
             after.as_secs_f64()
         ),
-        format!("{node} came back; all nodes agreed {took:.2} s after the last write"),
+        format!("{node} rejoined; all nodes converged {took:.2} s after the last write"),
     ];
     if let Some((median, longest, count)) = stage.probe.summary() {
         shown.push(format!(
-            "a write is read elsewhere after {} (median of {count}, longest {})",
+            "a write is visible on another node after {} (median of {count}, longest {})",
             delay(Some(median)),
             delay(Some(longest))
         ));
@@ -173,6 +173,6 @@ impl fmt::Display for Summary {
                 writeln!(f, "         and {} more", check.differs.len() - TOLD)?;
             }
         }
-        f.write_str(if self.all_held() { "every check held" } else { "a check FAILED" })
+        f.write_str(if self.all_held() { "all checks passed" } else { "a check FAILED" })
     }
 }

@@ -147,7 +147,7 @@ impl Fleet {
         starting: JoinHandle<Result<Node, NodeError>>,
     ) -> Result<(), Failure> {
         let place = &mut self.places[index];
-        let started = starting.await.expect("starting a node neither panics nor is it aborted");
+        let started = starting.await.expect("the task that starts a node does not panic and is not aborted");
         let mut running = Running::new(started.map_err(|reason| place.did_not_start(reason))?);
         running.listen().await?;
         place.running = Some(running);

@@ -34,7 +34,7 @@ impl Heard {
                 *self.by_speaker.entry(speaker(payload)).or_default() += 1;
             }
             Event::Gap { missed } => self.missed += missed.unwrap_or(1),
-            other => debug_assert!(false, "an event that the demo does not know: {other:?}"),
+            other => debug_assert!(false, "unexpected event: {other:?}"),
         }
     }
 }

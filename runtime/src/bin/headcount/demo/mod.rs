@@ -50,6 +50,6 @@ enum Failure {
     Start { name: String, reason: headcount::NodeError },
     #[error("a command failed: {0}")]
     Command(#[from] headcount::Error),
-    #[error("the demo gave up after waiting {seconds} s until {what}")]
+    #[error("the demo timed out after {seconds} s waiting until {what}")]
     TooLate { what: String, seconds: u64 },
 }

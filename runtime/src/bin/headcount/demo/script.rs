@@ -55,14 +55,14 @@ async fn crash(stage: &mut Stage, victim: usize) -> Result<Vanishing, Failure> {
     stage.wait_until(&what, async |stage| Ok(stage.fleet.unconfirmed(victim) == 0)).await?;
     let lost = stage.players.of(victim);
     stage.wait_until("every node shows its players", async |stage| stage.shown_everywhere(&lost).await).await?;
-    stage.tell(&format!("{name} is killed without goodbye, with {} players on it", lost.len()));
+    stage.tell(&format!("{name} is killed, with {} players on it", lost.len()));
     stage.fleet.kill(victim);
     let killed = stage.clock();
     stage.players.forget(victim);
     stage.wait_until("no other node shows its players", async |stage| stage.shown_nowhere(&lost).await).await?;
     let after = stage.clock().saturating_sub(killed);
     stage.tell(&format!(
-        "its {} players have vanished from every other node, {:.1} s later",
+        "its {} players have disappeared from every other node, {:.1} s later",
         lost.len(),
         after.as_secs_f64()
     ));
@@ -72,13 +72,13 @@ async fn crash(stage: &mut Stage, victim: usize) -> Result<Vanishing, Failure> {
 /// Restarts the killed node under the same name and resumes its players.
 async fn restart(stage: &mut Stage, victim: usize) -> Result<(), Failure> {
     let name = stage.fleet.name(victim).to_owned();
-    stage.tell(&format!("{name} is started again under its name"));
+    stage.tell(&format!("{name} is restarted with the same name"));
     let begun = stage.clock();
     let starting = stage.fleet.restart(victim);
     stage.wait_until("it is ready", async |_| Ok(starting.is_finished())).await?;
     stage.fleet.welcome(victim, starting).await?;
     let took = stage.clock().saturating_sub(begun);
-    stage.tell(&format!("{name} is back and has caught up, after {:.1} s", took.as_secs_f64()));
+    stage.tell(&format!("{name} has rejoined and caught up, after {:.1} s", took.as_secs_f64()));
     stage.wait_until("every node sees all others", async |stage| Ok(stage.fleet.is_complete())).await?;
     stage.players.resume(victim);
     Ok(())

@@ -36,7 +36,7 @@ impl Stage {
     pub(super) async fn new(task: &DemoTask) -> Result<Self, Failure> {
         let nodes = usize::from(task.nodes);
         let view = View::new(nodes, Duration::from_secs(u64::from(task.seconds)));
-        view.say(&format!("starting {nodes} nodes on loopback, each with the ones before it as its seeds"));
+        view.say(&format!("starting {nodes} nodes on loopback, each with the earlier ones as its seeds"));
         let fleet = Fleet::start(nodes).await?;
         let mut stage =
             Self { players: Players::new(nodes), fleet, view, probe: Probe::default(), started: Instant::now() };
@@ -45,7 +45,7 @@ impl Stage {
         stage.fleet.listen().await?;
         stage.players.resume_all();
         stage.started = Instant::now();
-        stage.tell("all nodes see each other; the players come");
+        stage.tell("all nodes see each other; players start joining");
         Ok(stage)
     }
 

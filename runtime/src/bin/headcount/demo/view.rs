@@ -13,7 +13,7 @@ use super::fleet::Counts;
 const TABLE_INTERVAL: Duration = Duration::from_millis(250);
 const PLAIN_INTERVAL: Duration = Duration::from_secs(1);
 
-const HEADER: &str = "  node  members     keys     rows    owned  messages/s  delay";
+const HEADER: &str = "  node  members     keys  entries    owned  messages/s  delay";
 
 /// One node's line.
 #[derive(Debug)]
@@ -144,7 +144,7 @@ fn plain_line(clock: Duration, rows: &[Row], rates: &[u64]) -> String {
         .collect();
     let slowest = rows.iter().filter_map(|row| row.delay).max();
     format!(
-        "{:5.1} s  members {members}  keys {keys}  rows {shown_rows}  delay {}  messages {}/s  owned {}",
+        "{:5.1} s  members {members}  keys {keys}  entries {shown_rows}  delay {}  messages {}/s  owned {}",
         clock.as_secs_f64(),
         delay(slowest),
         HumanCount(rates.iter().sum()),
@@ -190,7 +190,7 @@ mod tests {
     fn a_plain_line_says_the_same() {
         assert_eq!(
             plain_line(Duration::from_secs(12), &rows(), &[4000, 567]),
-            " 12.0 s  members 2  keys 1234  rows 56789  delay 0.21 ms  messages 4,567/s  owned a 120, b dead"
+            " 12.0 s  members 2  keys 1234  entries 56789  delay 0.21 ms  messages 4,567/s  owned a 120, b dead"
         );
     }
 }
