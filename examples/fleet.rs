@@ -59,7 +59,10 @@ pub(crate) async fn run(
 async fn bind(port: u16) -> Result<TcpListener, String> {
     let address = format!("127.0.0.1:{port}");
     TcpListener::bind(&address).await.map_err(|error| {
-        format!("no page at {address}: {error}; end the program that has the port, or choose another with --port")
+        format!(
+            "cannot serve the page at {address}: {error}; stop the program that uses the port, or choose another with \
+             --port"
+        )
     })
 }
 
@@ -71,13 +74,13 @@ async fn start(hint: &str) -> Result<(), Trouble> {
         let mut server = Command::new(std::env::current_exe()?);
         server.args(arguments.split(' ')).stdout(Stdio::piped()).kill_on_drop(true);
         let mut server = server.spawn()?;
-        let process = server.id().ok_or("a server has ended at once")?;
-        let said = BufReader::new(server.stdout.take().ok_or("a server has no output")?);
-        let open = said.lines().next_line().await?.ok_or("a server did not start; the line above says why")?;
+        let process = server.id().ok_or("a server exited immediately")?;
+        let said = BufReader::new(server.stdout.take().ok_or("cannot read a server's output")?);
+        let open = said.lines().next_line().await?.ok_or("a server failed to start; see the error above")?;
         println!("{open}  (process {process})");
         servers.spawn(async move { (arguments, server.wait().await) });
     }
-    println!("\n{hint} Ctrl-C ends all.\n");
+    println!("\n{hint} Ctrl-C stops all servers.\n");
     tokio::select! {
         ended = wait_for(&mut servers) => ended,
         stopped = async { told_to_stop().await?; tokio::time::sleep(PATIENCE).await; Ok(()) } => stopped,
@@ -90,7 +93,7 @@ async fn wait_for(servers: &mut JoinSet<(String, std::io::Result<ExitStatus>)>) 
         let (arguments, status) = ended?;
         let status = status?;
         if !status.success() {
-            println!("A server has ended ({status}). To start it again, in another terminal:");
+            println!("A server exited ({status}). To restart it, run in another terminal:");
             println!("  cargo run -p headcount-examples --example {} -- {arguments}", env!("CARGO_CRATE_NAME"));
         }
     }

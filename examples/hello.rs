@@ -17,8 +17,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let (here, there) = (first.presence(), second.presence());
     here.sadd("lobby", ["alice", "bob"]).await?;
-    let took = until("game-2 knows bob", async || there.sismember("lobby", "bob").await).await?;
-    println!("game-1 put alice and bob into the lobby; game-2 knew after {took:?}");
+    let took = until("game-2 sees bob", async || there.sismember("lobby", "bob").await).await?;
+    println!("game-1 added alice and bob to the lobby; game-2 saw them after {took:?}");
 
     let mut chat = there.subscribe("chat").await?;
     let heard_by = here.publish("chat", "hello all").await?;
@@ -26,13 +26,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     match chat.recv().await {
         Some(Event::Message { payload, .. }) => {
             assert_eq!(payload, "hello all");
-            println!("game-2 heard: {}", String::from_utf8_lossy(&payload));
+            println!("game-2 received: {}", String::from_utf8_lossy(&payload));
         }
         other => panic!("the chat ended with {other:?}"),
     }
 
     second.leave().await;
     first.leave().await;
-    println!("both have left");
+    println!("both nodes have left");
     Ok(())
 }

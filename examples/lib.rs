@@ -56,7 +56,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 pub async fn until(what: &str, yes: impl AsyncFn() -> Result<bool, Error>) -> Result<Duration, Error> {
     let asked = Instant::now();
     while !yes().await? {
-        assert!(asked.elapsed() < PATIENCE, "waited {PATIENCE:?} and still not: {what}");
+        assert!(asked.elapsed() < PATIENCE, "timed out after {PATIENCE:?} waiting until {what}");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     Ok(asked.elapsed())

@@ -21,21 +21,21 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let watcher = nodes[0].presence();
     // This is each node's last write, so its earlier writes have arrived too.
-    until("all are counted", async || Ok(watcher.get("logins").await?.as_deref() == Some(&b"6"[..]))).await?;
+    until("all players are counted", async || Ok(watcher.get("logins").await?.as_deref() == Some(&b"6"[..]))).await?;
     show(&watcher).await?;
 
-    println!("game-3 dies without goodbye");
+    println!("game-3 crashes");
     if let Some(third) = nodes.pop() {
         third.kill();
     }
     let took = until("erin and frank are gone", async || Ok(watcher.scard("online").await? == 4)).await?;
-    println!("after {:.1} s nobody sees its players any more:", took.as_secs_f64());
+    println!("after {:.1} s its players are no longer listed:", took.as_secs_f64());
     show(&watcher).await?;
 
     assert!(watcher.sismember("online", "alice").await? && !watcher.sismember("online", "erin").await?);
     assert_eq!(watcher.hget("players-of", "game-3").await?, None);
-    assert_eq!(watcher.get("logins").await?.as_deref(), Some(&b"6"[..]), "what is shared outlives its writer");
-    println!("the number of logins, which belongs to nobody, is still 6");
+    assert_eq!(watcher.get("logins").await?.as_deref(), Some(&b"6"[..]), "shared data outlives the node that wrote it");
+    println!("the login counter, which has no owner, is still 6");
 
     for node in nodes {
         node.leave().await;

@@ -50,7 +50,7 @@ fn story(world: &mut World) {
         let waits = async move |presence: ClusterPresence| {
             presence.sadd(format!("waiting:{node}"), format!("player-{player}")).await
         };
-        world.on(node, waits).expect("a node takes a write at any time");
+        world.on(node, waits).expect("a node accepts writes at any time");
         match player {
             10 => world.partition(&["n0"], &["n1", "n2", "n3", "n4"]),
             20 => world.heal(),
@@ -85,6 +85,6 @@ fn main() {
         let simulation = Simulation::new(seed).nodes(5).latency(Duration::from_millis(1)..Duration::from_millis(20));
         let simulation = simulation.configure(|config| config.home_requires = HomeRequires::Majority);
         simulation.node(move |server| serve(server, has_bug)).run_twice(story);
-        println!("seed {seed}: {PLAYERS} players, a partition and a crash, and nobody has the seat of another");
+        println!("seed {seed}: {PLAYERS} players, a partition and a crash, and no seat was assigned twice");
     }
 }

@@ -27,8 +27,8 @@ use crate::player::Arena;
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let hint = "Open two of these pages, and press Play on both.\n\
-        Then `kill -9` the process that runs the match: it goes on at another.";
+    let hint = "Open two of these pages, and press Play on both.\nThen `kill -9` the process that runs the match: the \
+        match fails over to another server.";
     fleet::run(hint, serve).await
 }
 

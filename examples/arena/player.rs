@@ -33,13 +33,13 @@ pub(crate) async fn connect(
     upgrade: WebSocketUpgrade,
 ) -> Response {
     if !(1..=24).contains(&player.name.chars().count()) {
-        return (StatusCode::BAD_REQUEST, "a name has 1 to 24 characters").into_response();
+        return (StatusCode::BAD_REQUEST, "a name must have 1 to 24 characters").into_response();
     }
     upgrade.max_message_size(64).on_upgrade(async move |mut socket| {
         // On any other error the socket closes, and the browser tries the next server.
         let words = match visit(&arena, player, &mut socket).await.map_err(|trouble| trouble.downcast().map(|it| *it)) {
             Ok(()) | Err(Ok(ActorError::NoSuchActor { .. } | ActorError::NoSeat { .. })) => "The match is over.",
-            Err(Ok(ActorError::Replaced)) => "Another page waits under your name.",
+            Err(Ok(ActorError::Replaced)) => "Another page is already waiting with your name.",
             Err(_) => return,
         };
         let _ = send(&mut socket, json!({ "over": words, "best": arena.wins.top(5) })).await;
@@ -75,7 +75,7 @@ async fn play(seat: &mut Seat<Pong>, socket: &mut WebSocket) -> Result<(), Troub
             update = seat.recv() => match update {
                 Some(Update::Event(frame)) => send(socket, json!({ "frame": frame })).await?,
                 Some(Update::Gap) => {}
-                Some(Update::Closed) => return Err("this server leaves".into()),
+                Some(Update::Closed) => return Err("this server is shutting down".into()),
                 Some(Update::Failed(_)) | None => return Ok(()),
             },
             message = socket.recv() => {

@@ -55,7 +55,7 @@ enum Act {
 async fn main() -> Result<(), Box<dyn Error>> {
     tracing_subscriber::fmt().with_env_filter(EnvFilter::from_default_env()).with_writer(std::io::stderr).init();
     let [port, listen, seeds] = &std::env::args().skip(1).collect::<Vec<_>>()[..] else {
-        return Err("three arguments: a port, where the node listens, and the seeds".into());
+        return Err("expected three arguments: a port, the node's listen address, and the seeds".into());
     };
     let listener = TcpListener::bind(format!("127.0.0.1:{port}")).await?;
     let node = Node::builder(format!("calls-{port}")).listen(listen).seeds(seeds.split(',')).start().await?;

@@ -86,7 +86,8 @@ async fn main() -> ExitCode {
 /// Runs one server until it receives a shutdown signal.
 async fn serve(port: u16, listen: String, seeds: Vec<String>) -> Result<(), Trouble> {
     let address = format!("127.0.0.1:{port}");
-    let listener = TcpListener::bind(&address).await.map_err(|error| format!("no page at {address}: {error}"))?;
+    let listener =
+        TcpListener::bind(&address).await.map_err(|error| format!("cannot serve the page at {address}: {error}"))?;
     let node = Node::builder(format!("chat-{port}")).cluster("chat").listen(listen).seeds(seeds).start().await?;
     node.ready().await?;
     node.presence().owned().sadd("servers", &address).await?; // so that browsers can fail over to this server
@@ -126,7 +127,7 @@ async fn check(_: Socket, Data(guest): Data<Guest>) -> Result<(), &'static str> 
     if is_welcome(&guest.name) && is_welcome(&guest.room) {
         Ok(())
     } else {
-        Err("a name and a room have 1 to 24 characters")
+        Err("a name and a room must each have 1 to 24 characters")
     }
 }
 
@@ -151,8 +152,8 @@ async fn tell(socket: &Socket, room: &str, name: &str, does: &str) {
 
 /// Starts three servers as separate processes, so that any of them can be killed, and waits for all to exit.
 async fn start_three() -> Result<(), Trouble> {
-    println!("Three servers start. Open the pages of two, and join the same room.");
-    println!("Then `kill -9` a process: its guests go on at another server. Ctrl-C ends all.\n");
+    println!("Starting three servers. Open the pages of two, and join the same room.");
+    println!("Then `kill -9` a process: its users reconnect to another server. Ctrl-C stops all servers.\n");
     let mut servers = JoinSet::new();
     for (port, node) in SERVERS {
         let mut server = Command::new(std::env::current_exe()?);
@@ -161,7 +162,7 @@ async fn start_three() -> Result<(), Trouble> {
         servers.spawn(async move { server.wait().await });
     }
     while let Some(ended) = servers.join_next().await {
-        println!("a server has ended ({})", ended??);
+        println!("a server exited ({})", ended??);
     }
     Ok(())
 }

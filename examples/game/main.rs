@@ -37,8 +37,8 @@ const FAREWELL: Duration = Duration::from_secs(2);
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let hint = "Open one of these pages and join. It links to the other servers, for a second player.\n\
-        Then `kill -9` a process: its players go on at another server.";
+    let hint = "Open one of these pages and join. It links to the other servers, for a second player.\nThen `kill -9` \
+        a process: its players reconnect to another server.";
     fleet::run(hint, serve).await
 }
 
@@ -74,7 +74,7 @@ async fn serve(listener: TcpListener, listen: String, seeds: Vec<String>) -> Res
 async fn play(State(presence): State<ClusterPresence>, player: Query<Player>, upgrade: WebSocketUpgrade) -> Response {
     let Query(player) = player;
     if !player.is_welcome() {
-        return (StatusCode::BAD_REQUEST, "a name and a room have 1 to 24 characters").into_response();
+        return (StatusCode::BAD_REQUEST, "a name and a room must each have 1 to 24 characters").into_response();
     }
     upgrade.max_message_size(MAX_REQUEST_BYTES).on_upgrade(|socket| room::play(presence, player, socket))
 }

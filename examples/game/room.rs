@@ -76,7 +76,7 @@ async fn stay(presence: &ClusterPresence, player: Player, page: &mut WebSocket) 
                     Ok(line) if line["from"] != me => json!({ "line": line }),
                     _ => continue, // the player's own message, which is already displayed, or invalid JSON
                 },
-                _ => json!({ "trouble": "Some lines of the chat are missing." }),
+                _ => json!({ "trouble": "Some chat messages were lost." }),
             },
             Some(claim) = claims.join_next() => match claim? {
                 Ok(()) => continue,
@@ -114,8 +114,8 @@ async fn stay(presence: &ClusterPresence, player: Player, page: &mut WebSocket) 
 /// Explains to the player why a claim failed.
 fn in_words(error: &Error) -> String {
     match error {
-        Error::TryAgain(_) => "Servers are coming or going. The star is still there: try again.".into(),
-        Error::OutcomeUnknown => "A server died over this star. It may be lost.".into(),
+        Error::TryAgain(_) => "Servers are joining or leaving. The star is still there: try again.".into(),
+        Error::OutcomeUnknown => "A server failed while you were collecting this star. It may be lost.".into(),
         error => error.to_string(),
     }
 }

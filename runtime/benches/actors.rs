@@ -85,7 +85,7 @@ async fn create(node: &Node, count: usize) {
 async fn until(is_so: impl AsyncFn() -> bool) -> Duration {
     let start = Instant::now();
     while !is_so().await {
-        assert!(start.elapsed() < Duration::from_mins(1), "it never came true");
+        assert!(start.elapsed() < Duration::from_mins(1), "timed out waiting for the condition");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     start.elapsed()
@@ -94,7 +94,7 @@ async fn until(is_so: impl AsyncFn() -> bool) -> Duration {
 async fn idle() {
     let ((nodes, _hostings), start) = (hosts(1).await, Instant::now());
     create(&nodes[0], 100_000).await;
-    println!("100,000 idle actors: begun in {:.2?}; the process has {} MB", start.elapsed(), resident() / MILLION);
+    println!("100,000 idle actors: started in {:.2?}; the process uses {} MB", start.elapsed(), resident() / MILLION);
     nodes.into_iter().for_each(Node::kill);
 }
 
@@ -161,7 +161,7 @@ async fn fail_over() {
     nodes.remove(2).kill();
     let lease = until(async || nodes[0].presence().scard("headcount:leases:1").await == Ok(2)).await;
     let rest = until(async || nodes.iter().map(|node| node.stats().presence.actors).sum::<usize>() == 3000).await;
-    println!("a killed host's lease ends after {lease:.2?}, and its {lost} actors run {rest:.2?} later");
+    println!("a killed host's lease expires after {lease:.2?}, and its {lost} actors are running {rest:.2?} later");
     nodes.into_iter().for_each(Node::kill);
 }
 

@@ -20,7 +20,7 @@ const PAUSE: Duration = Duration::from_millis(1);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
-    println!("homed counts of 20 keys, five nodes      calls   failed   longest, ms");
+    println!("atomic increments, 20 keys, five nodes   calls   failed   longest, ms");
     for requires in [HomeRequires::Any, HomeRequires::Majority] {
         restarts(requires).await;
     }
@@ -40,7 +40,7 @@ async fn restarts(requires: HomeRequires) {
     let caller = ready(4, None).await;
     let mut others = join_all((0..4).map(|index| ready(index, Some(&caller)))).await;
     sleep(Duration::from_secs(2)).await;
-    count(&format!("{requires}, at rest"), &caller, sleep(Duration::from_secs(4))).await;
+    count(&format!("{requires}, no restarts"), &caller, sleep(Duration::from_secs(4))).await;
     let restarting = async {
         for index in (0..4).cycle().take(20) {
             others.remove(0).leave().await;
@@ -91,5 +91,5 @@ async fn join(millions: u64) {
         longest.as_millis()
     };
     let (of_joiner, of_old) = tokio::join!(stall(&joiner), stall(&old));
-    println!("  {millions:2} million rows {:>28.1} {of_joiner:>29} {of_old:>13}", began.elapsed().as_secs_f64());
+    println!("  {millions:2} million entries {:>25.1} {of_joiner:>29} {of_old:>13}", began.elapsed().as_secs_f64());
 }

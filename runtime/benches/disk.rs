@@ -52,7 +52,7 @@ async fn main() {
     println!("  {:66} {redis:>13}", "Redis, appendfsync everysec, 50 connections, pipelines of 100");
     let [_, (_, node)] = nodes;
     for callers in [1, 64] {
-        println!("SET, then save(1), by {callers:2} callers: {:.0} a second", saves(&node, callers).await);
+        println!("SET, then save(1), by {callers:2} callers: {:.0} per second", saves(&node, callers).await);
     }
     restart(node, directory.path(), "a million").await;
     let node = start(Some(directory.path())).await;
@@ -124,7 +124,7 @@ async fn saves(node: &Node, callers: u64) -> f64 {
 
 /// Three starts, with journals of different lengths.
 async fn restart(mut node: Node, directory: &Path, rows: &str) {
-    print!("a start from {rows} keys:");
+    print!("startup with {rows} keys:");
     for _ in 0..3 {
         set(&node, 0..MILLION / 8);
         node.leave().await;

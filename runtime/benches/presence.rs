@@ -29,7 +29,7 @@ fn main() {
         println!("{}", member_bytes());
         return;
     }
-    println!("headcount: {ROUND} operations a round, median of {ROUNDS} rounds\n");
+    println!("headcount: {ROUND} operations per round, median of {ROUNDS} rounds\n");
     in_process();
     memory();
     repair();
@@ -68,7 +68,7 @@ fn in_process() {
     let names: Vec<String> = (0..4096).map(name).collect();
     let names = &names;
     let of = |n: u64| names[(n % 4096) as usize].as_str();
-    println!("in process, awaited, million operations a second    1 thread   2 threads");
+    println!("in process, awaited, million operations per second  1 thread   2 threads");
     let line = |what: &str, make: &dyn Fn() -> Box<dyn Fn(u64) + Send + Sync>| {
         println!("  {what:<48}  {:>8.2}    {:>8.2}", rate(1, make()), rate(2, make()));
     };
@@ -95,7 +95,7 @@ fn in_process() {
         (0..4096).for_each(|n| drop(now(presence.set(of(n), "lobby"))));
         Box::new(move |n| drop(black_box(now(presence.get(&names[(n % 4096) as usize])))))
     });
-    line("smembers of 1,000, unchanged since the last", &|| {
+    line("smembers of 1,000, unchanged between calls", &|| {
         let presence = fresh();
         (0..1000).for_each(|n| drop(now(presence.sadd("lobby", of(n)))));
         Box::new(move |_| drop(black_box(now(presence.smembers("lobby")))))
@@ -135,7 +135,7 @@ fn member_bytes() -> u64 {
 
 fn memory() {
     let bytes = measure::alone("--member-bytes");
-    println!("memory of a set of a million members: {bytes} bytes a member above its own length\n");
+    println!("memory of a set of a million members: {bytes} bytes of overhead per member\n");
 }
 
 fn member(index: u64) -> Member {
@@ -190,8 +190,8 @@ fn repair() {
     let bytes = converse(&mut a, &mut b, now);
     let copy = start.elapsed();
     assert_eq!(a.digest(), b.digest());
-    println!("repair, on two cores without a network");
-    println!("  copy of a million rows                    {:>12} bytes  {:>9.1} ms", bytes, copy.as_secs_f64() * 1e3);
+    println!("catch-up between two protocol cores, without a network");
+    println!("  snapshot of a million entries             {:>12} bytes  {:>9.1} ms", bytes, copy.as_secs_f64() * 1e3);
     for (state, peer) in [(&mut a, member(2)), (&mut b, member(1))] {
         state.handle_link_down(peer.origin(), now);
     }
@@ -221,7 +221,7 @@ async fn between_two_nodes(key: Option<&Key>) {
     let a = start("a", None, key).await;
     let b = start("b", Some(&a), key).await;
     let (on_a, on_b) = (a.presence(), b.presence());
-    println!("between two nodes on loopback{}", if key.is_some() { ", with a key" } else { "" });
+    println!("between two nodes on loopback{}", if key.is_some() { ", encrypted" } else { "" });
     let mut delays: Vec<Duration> = (0..5_000_u64)
         .map(|n| {
             let value = n.to_string();
@@ -268,7 +268,7 @@ async fn between_two_nodes(key: Option<&Key>) {
             millions(ROUND, start.elapsed())
         })
         .collect();
-    println!("  messages of 128 bytes from A to B     {:>7.2} million a second", median(rates));
+    println!("  messages of 128 bytes from A to B     {:>7.2} million per second", median(rates));
     let writes = (0..ROUNDS)
         .map(|_| {
             let start = Instant::now();
@@ -281,7 +281,7 @@ async fn between_two_nodes(key: Option<&Key>) {
             millions(ROUND, start.elapsed())
         })
         .collect();
-    println!("  hset on A, replicated and confirmed   {:>7.2} million a second\n", median(writes));
+    println!("  hset on A, replicated and confirmed   {:>7.2} million per second\n", median(writes));
     listener.abort();
     a.leave().await;
     b.leave().await;
@@ -295,7 +295,7 @@ async fn joiner() {
     }
     let begin = Instant::now();
     let b = start("b", Some(&a), None).await;
-    println!("a joiner with a million rows is ready after {:.2} s", begin.elapsed().as_secs_f64());
+    println!("a joining node loads a million entries and is ready after {:.2} s", begin.elapsed().as_secs_f64());
     assert_eq!(a.digest(), b.digest());
     a.leave().await;
     b.leave().await;

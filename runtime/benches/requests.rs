@@ -40,15 +40,15 @@ fn main() {
         let _own = a.requests().serve_bytes("echo", async |asked: Asked<Bytes>| asked.value).await.expect("served");
         let requests = a.requests();
         line("ask_bytes, another node", async || ask(&requests, "b").await).await;
-        line("ask_bytes, the node itself", async || ask(&requests, "a").await).await;
+        line("ask_bytes, the local node", async || ask(&requests, "a").await).await;
         let (here, mut answers) = (a.presence(), a.presence().subscribe("back").await.expect("a subscription"));
         publish_back(&b).await;
-        line("publish, there and back", async || {
+        line("publish, round trip", async || {
             here.publish("there", PAYLOAD).await.expect("a message");
             answers.recv().await;
         })
         .await;
-        println!("  by {TASKS} tasks, a second");
+        println!("  from {TASKS} tasks, per second");
         println!("    ask_bytes, another node                   {:>12.0}", median(at_once(&requests).await));
         a.leave().await;
         b.leave().await;

@@ -121,9 +121,7 @@ fn compare() -> Result<(), Unavailable> {
     let chosen = std::env::args().skip(1).find(|arg| !arg.starts_with('-'));
     let servers = [Server::redis()?, Server::nodes(1), Server::nodes(3)];
     for depth in [16, 1] {
-        println!(
-            "\n50 connections, pipelines of {depth}: us of processor time for a command; thousand commands a second"
-        );
+        println!("\n50 connections, pipelines of {depth}: CPU us per command; thousand commands per second");
         println!(
             "{:<12}{:>8}{:>8}{:>8}{:>8}  |{:>8}{:>8}{:>8}",
             "", "Redis", "1 node", "ratio", "3 nodes", "Redis", "1 node", "3 nodes"

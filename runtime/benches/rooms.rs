@@ -57,7 +57,7 @@ fn main() {
             rooms.push(node.rooms("/").await.expect("rooms"));
             nodes.push(node);
         }
-        measure("over a Redis", &rooms).await;
+        measure("on the Redis backend", &rooms).await;
     });
 }
 
@@ -73,7 +73,7 @@ async fn measure(name: &str, rooms: &[Rooms]) {
             crowd.extend(join_all((first..first + AT_ONCE).map(|n| connect(rooms, format!("{node}-{n}")))).await);
         }
     }
-    line("sockets that connect and join, a second", crowd.len() as f64 / begin.elapsed().as_secs_f64());
+    line("sockets that connect and join, per second", crowd.len() as f64 / begin.elapsed().as_secs_f64());
     for one in rooms {
         while one.size("crowd").await.expect("a size") < crowd.len() {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -100,7 +100,7 @@ async fn measure(name: &str, rooms: &[Rooms]) {
         }
         rounds.push(2.0 * JOINS as f64 / begin.elapsed().as_secs_f64());
     }
-    line("joins and leaves of one socket, a second", median(rounds));
+    line("joins and leaves of one socket, per second", median(rounds));
 
     let mut rounds = Vec::new();
     for _ in 0..ROUNDS {

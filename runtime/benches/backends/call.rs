@@ -52,9 +52,9 @@ impl Call {
             Self::Incr => "incr",
             Self::OwnedHset => "owned().hset",
             Self::HomedIncr => "homed().incr",
-            Self::SetNx => "set_nx, taken",
+            Self::SetNx => "set_nx, key already set",
             Self::PushAndPop => "rpush, then lpop",
-            Self::Publish => "publish, until heard",
+            Self::Publish => "publish, until received",
         }
     }
 }

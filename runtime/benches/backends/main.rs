@@ -43,7 +43,7 @@ async fn compare() {
     let local = LocalPresence::new();
     let nodes = cluster().await;
     let redis = over_redis().await;
-    println!("thousand calls a second, median of {ROUNDS} rounds; of three nodes each calls in turn\n");
+    println!("thousand calls per second, median of {ROUNDS} rounds; the three nodes take turns calling\n");
     println!("{:38}one at a time{:27}{AT_ONCE} at once", "", "");
     println!("{:26}{}", "", "    Local   cluster     Redis  ".repeat(2));
     // A word on the command line chooses rows.

@@ -35,7 +35,7 @@ impl Colyseus {
         let (orders, answers) = process.0.stdin.take().zip(process.0.stdout.take()).expect("both are piped");
         let mut answers = BufReader::new(answers).lines();
         let Some(Ok(version)) = answers.next() else {
-            return Err(Unavailable::Failed("node bench.mjs", "its error is above".to_owned()));
+            return Err(Unavailable::Failed("node bench.mjs", "see its error above".to_owned()));
         };
         Ok(Self { version, orders, answers, _process: process })
     }

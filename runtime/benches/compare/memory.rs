@@ -9,7 +9,7 @@ use crate::rows::Rows;
 
 /// Prints the comparison.
 pub(crate) fn compare() {
-    println!("memory, bytes a row, everything included            headcount      Redis     ratio");
+    println!("memory, bytes per entry, including overhead         headcount      Redis     ratio");
     let mut without = None;
     for rows in Rows::ALL {
         let bytes = measure::alone(rows.flag()).parse::<u64>().expect("a number of bytes");

@@ -38,7 +38,7 @@ const ASKED_EVERY: Duration = Duration::from_millis(1);
 
 /// Prints the waits.
 pub(crate) fn measure() {
-    println!("merging a million rows while a thread reads, waits in microseconds over {RUNS} runs");
+    println!("merging a million entries while a thread reads: read latency in microseconds over {RUNS} runs");
     println!("{:50}million reads  99.9th percentile     longest  longest with a core for both", "");
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
@@ -202,7 +202,7 @@ impl Waits {
             "  {label:<54}  {reads:>5.1}  {:>17.1}  {:>10.0}  {:>28}",
             micros(self.percentile(0.999)),
             micros(self.longest),
-            with_cores.as_deref().unwrap_or("not told"),
+            with_cores.as_deref().unwrap_or("unknown"),
         );
     }
 }

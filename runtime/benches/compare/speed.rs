@@ -95,12 +95,12 @@ const COLUMNS: [(usize, Keys); 5] = [(1, Keys::Own), (2, Keys::Own), (8, Keys::O
 pub(crate) fn compare() {
     let colyseus = Colyseus::start();
     let runs = colyseus.as_ref().map_or("not measured", |colyseus| colyseus.version.as_str());
-    println!("speed, million awaited operations a second, median of {ROUNDS} rounds; x: beside LocalPresence");
+    println!("speed, million awaited operations per second, median of {ROUNDS} rounds; x: relative to LocalPresence");
     println!("LocalPresence: {runs}");
     if let Err(reason) = &colyseus {
         println!("  no LocalPresence to compare speed with: {reason}");
     }
-    println!("{:43}headcount, keys of its own for each thread     all threads on one key", "");
+    println!("{:43}headcount, separate keys for each thread       all threads on one key", "");
     println!("{:27}LocalPresence       1 thread      2 threads      8 threads      2 threads      8 threads", "");
     let colyseus = colyseus.ok().map(RefCell::new);
     for operation in Operation::ALL {

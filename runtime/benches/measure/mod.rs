@@ -15,7 +15,7 @@ pub(crate) const MILLION: u64 = 1_000_000;
 
 /// Runs a future that never waits.
 pub(crate) fn now<T>(future: impl Future<Output = T>) -> T {
-    future.now_or_never().expect("a command that needs no peer is ready at once")
+    future.now_or_never().expect("a command that needs no peer completes immediately")
 }
 
 /// Millions a second.
