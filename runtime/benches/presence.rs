@@ -22,7 +22,7 @@ use measure::{MILLION, ROUNDS, median, millions, now};
 const ROUND: u64 = 200_000;
 
 fn main() {
-    println!("headcount: {ROUND} operations a round, median of {ROUNDS} rounds\n");
+    println!("headcount: {ROUND} operations per round, median of {ROUNDS} rounds\n");
     repair();
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
@@ -90,8 +90,8 @@ fn repair() {
     let bytes = converse(&mut a, &mut b, now);
     let copy = start.elapsed();
     assert_eq!(a.digest(), b.digest());
-    println!("repair, on two cores without a network");
-    println!("  copy of a million rows                    {:>12} bytes  {:>9.1} ms", bytes, copy.as_secs_f64() * 1e3);
+    println!("catch-up between two protocol cores, without a network");
+    println!("  snapshot of a million entries             {:>12} bytes  {:>9.1} ms", bytes, copy.as_secs_f64() * 1e3);
     for (state, peer) in [(&mut a, member(2)), (&mut b, member(1))] {
         state.handle_link_down(peer.origin(), now);
     }
@@ -121,7 +121,7 @@ async fn between_two_nodes(key: Option<&ClusterKey>) {
     let a = start("a", None, key).await;
     let b = start("b", Some(&a), key).await;
     let (on_a, on_b) = (a.presence(), b.presence());
-    println!("between two nodes on loopback{}", if key.is_some() { ", with a key" } else { "" });
+    println!("between two nodes on loopback{}", if key.is_some() { ", encrypted" } else { "" });
     let mut delays: Vec<Duration> = (0..5_000_u64)
         .map(|n| {
             let value = n.to_string();
@@ -168,7 +168,7 @@ async fn between_two_nodes(key: Option<&ClusterKey>) {
             millions(ROUND, start.elapsed())
         })
         .collect();
-    println!("  messages of 128 bytes from A to B     {:>7.2} million a second", median(rates));
+    println!("  messages of 128 bytes from A to B     {:>7.2} million per second", median(rates));
     let writes = (0..ROUNDS)
         .map(|_| {
             let start = Instant::now();
@@ -181,7 +181,7 @@ async fn between_two_nodes(key: Option<&ClusterKey>) {
             millions(ROUND, start.elapsed())
         })
         .collect();
-    println!("  hset on A, replicated and confirmed   {:>7.2} million a second\n", median(writes));
+    println!("  hset on A, replicated and confirmed   {:>7.2} million per second\n", median(writes));
     listener.abort();
     a.leave().await;
     b.leave().await;
@@ -195,7 +195,7 @@ async fn joiner() {
     }
     let begin = Instant::now();
     let b = start("b", Some(&a), None).await;
-    println!("a joiner with a million rows is ready after {:.2} s", begin.elapsed().as_secs_f64());
+    println!("a joining node loads a million entries and is ready after {:.2} s", begin.elapsed().as_secs_f64());
     assert_eq!(a.digest(), b.digest());
     a.leave().await;
     b.leave().await;

@@ -45,7 +45,7 @@ const LATE_OUTCOME: Duration = Duration::from_mins(1);
 /// # Ok(())
 /// # }
 /// ```
-#[must_use = "the lock opens when this is dropped"]
+#[must_use = "the lock is released when this is dropped"]
 pub struct Lock {
     site: Arc<Site>,
     term: Arc<Term>,

@@ -24,7 +24,7 @@ fn a_node_below_fleet_size_reports_why_it_waits_and_continues_on_proceed() {
     assert_eq!(text(&ask(&node, &["PROCEED"])), "OK\n");
     assert!(node.ready().ends_with("by=alone"));
     assert_eq!(get(&door, "/ready", "").0, 200);
-    assert!(text(&ask(&node, &["PROCEED"])).contains("does not wait"));
+    assert!(text(&ask(&node, &["PROCEED"])).contains("is not waiting"));
 }
 
 #[test]

@@ -195,9 +195,9 @@ fn routes_other_than_probes_require_the_configured_token() {
     }
 
     for (settings, words) in [
-        ("http = \"0.0.0.0:1\"", "an address of this machine alone, or `http_token` set"),
+        ("http = \"0.0.0.0:1\"", "a loopback address, unless `http_token` is set"),
         ("http = \"127.0.0.1:1\"\nhttp_token = \"short\"", "must be at least 16 bytes"),
-        (&format!("http = {door:?}"), "where this node cannot listen"),
+        (&format!("http = {door:?}"), "(setting `http`): "),
     ] {
         let mut refused = start(settings);
         assert_eq!(refused.exit().code(), Some(1), "{settings}");

@@ -72,7 +72,7 @@ async fn the_console_works_over_redis_and_reports_unsupported_commands() {
     assert_eq!(a.ask("HOMED INCR ticket"), ["(integer) 1"]);
     assert_eq!(b.ask("HOMED INCR ticket"), ["(integer) 2"]);
     assert!(a.ask("OWNED RPUSH jobs x").concat().starts_with("(error) ERR redis: "));
-    assert!(a.ask("DIGEST").concat().starts_with("(error) ERR redis: a digest compares copies"));
+    assert!(a.ask("DIGEST").concat().starts_with("(error) ERR redis: a digest compares replicas"));
     assert_eq!(a.ask("MGET a b"), ["(error) ERR unknown command 'mget'"], "only a cluster node has the command table");
     a.ask("OWNED HSET at alice a");
     let stats = a.ask("STATS");
@@ -96,7 +96,7 @@ async fn a_duplicate_node_name_is_refused_and_the_first_node_continues() {
     let mut second = spawn("a", &server);
     assert_eq!(second.exit().code(), Some(1));
     let error = second.error();
-    assert!(error.contains("another live process has the name a on the Redis at 127.0.0.1:"), "{error}");
+    assert!(error.contains("another live process has the name a on Redis at 127.0.0.1:"), "{error}");
     assert_eq!(first.ask("SMEMBERS lobby"), ["1) \"alice\""]);
     assert_eq!(first.ask("OWNED SADD lobby bob"), ["(integer) 1"]);
 }
@@ -117,7 +117,7 @@ async fn without_redis_a_node_exits_with_an_error_or_waits_as_configured() {
     command.args(["node", "--name", "a", "--backend", &format!("redis://127.0.0.1:{port}")]);
     command.env("HEADCOUNT_REDIS_WAIT_FOR_REDIS", "10m");
     let mut patient = Node::spawn(Plan::over("a", "waits"), command);
-    patient.logs("cannot be reached yet; trying again");
+    patient.logs("cannot be reached yet; retrying");
     let _server = Server::start_silent(port, &[]);
     patient.ready();
     assert_eq!(patient.ask("INCR n"), ["(integer) 1"]);
@@ -127,11 +127,11 @@ async fn without_redis_a_node_exits_with_an_error_or_waits_as_configured() {
 async fn a_wrong_password_or_invalid_url_is_a_fatal_error() {
     let server = Server::start_with(&["--requirepass", "secret"]).await;
     let table = [
-        (format!("redis://:wrong@127.0.0.1:{}/0", server.port), "refuses user or password"),
+        (format!("redis://:wrong@127.0.0.1:{}/0", server.port), "rejected the user or password"),
         (url(&server), "password"),
         (
             "http://me:wrong@host".to_owned(),
-            "setting `backend` is \"http://..@host\", but must be \"cluster\", or a Redis's",
+            "setting `backend` is \"http://..@host\", but must be \"cluster\", a Redis URL",
         ),
     ];
     for (address, words) in table {
@@ -210,7 +210,7 @@ async fn a_failing_lease_renewal_is_logged_once_with_the_reason() {
     assert_eq!(node.log().matches("WARN").count(), 1, "{}", node.log());
     server.other(&["CONFIG", "SET", "maxmemory", "0"]).await;
     assert_eq!(node.ask("OWNED SADD lobby bob"), ["(integer) 1"]);
-    node.logs("the lease of this node is renewed again");
+    node.logs("renewal of this node's lease has resumed");
 }
 
 #[tokio::test]

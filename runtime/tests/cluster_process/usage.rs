@@ -117,7 +117,7 @@ fn closing_standard_input_ends_the_console_but_not_the_node() {
     first.send("SUBSCRIBE chat\nSADD lobby alice");
     first.close_stdin();
     second.eventually_shows("SMEMBERS lobby", &["\"alice\""]);
-    first.logs("the node runs on");
+    first.logs("the node keeps running");
     assert!(first.runs());
     second.ask("PUBLISH chat hello");
     while first.message() != "message chat \"hello\"" {}

@@ -71,7 +71,7 @@ async fn an_unsupported_guarantee_is_a_backend_error_and_writes_nothing() {
     }
     assert_eq!(redis.acknowledged(Ack::Local, DEADLINE).incr("n").await, Ok(1));
     let error = redis.owned().rpush("l", "v").await.unwrap_err();
-    assert!(error.to_string().starts_with("ERR redis: an element of a list cannot belong"), "{error}");
+    assert!(error.to_string().starts_with("ERR redis: list elements cannot be owned"), "{error}");
     assert_eq!(redis.exists("l").await, Ok(0));
     assert_eq!(redis.atomic().incr("n").await, Ok(2));
 }

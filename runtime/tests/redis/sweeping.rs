@@ -119,6 +119,6 @@ async fn a_failed_leave_reports_what_remains_and_when_it_is_removed() {
     a.owned().sadd("lobby", ["alice", "bob"]).await.unwrap();
     server.kill();
     let Err(Error::Backend { message, .. }) = a.leave().await else { panic!("it cannot have left") };
-    assert!(message.contains("some of the 2 rows of a may still be there"), "{message}");
-    assert!(message.contains("they go when its lease ends"), "{message}");
+    assert!(message.contains("some of the 2 ephemeral entries of a may remain"), "{message}");
+    assert!(message.contains("they are removed when its lease expires"), "{message}");
 }

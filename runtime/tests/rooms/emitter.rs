@@ -76,9 +76,9 @@ async fn a_refused_call_reports_the_reason_and_was_not_executed() {
     let emitter = emitter([node]).await;
     let huge = |bytes| emitter.all().broadcast(vec![0; bytes]);
     let refused = [
-        (emitter.all().join("").await.err(), "cannot be the name of a room"),
-        (emitter.to("").broadcast("").await.err(), "cannot be the name of a room"),
-        (emitter.namespace("").all().broadcast("").await.err(), "cannot be the name of a namespace"),
+        (emitter.all().join("").await.err(), "is not a valid room name"),
+        (emitter.to("").broadcast("").await.err(), "is not a valid room name"),
+        (emitter.namespace("").all().broadcast("").await.err(), "is not a valid namespace name"),
         (huge((64 << 20) + 1).await.err(), "max_message_bytes"),
         (huge(67 << 20).await.err(), "max_frame_bytes"),
     ];
@@ -125,7 +125,7 @@ async fn a_failed_connection_reports_the_reason_for_each_address() {
         assert!(tried == address && reason.contains(words), "{tried}: {reason}");
     }
     assert_eq!(tried.len(), cases.len());
-    assert!(error.to_string().starts_with("no node takes this client; tried: 5\n  127.0.0.1:"), "{error}");
+    assert!(error.to_string().starts_with("no node accepted the connection; tried: 5\n  127.0.0.1:"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
