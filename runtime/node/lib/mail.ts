@@ -2,12 +2,18 @@
 import { type Piece, copy } from "./native.js";
 
 /** An error with a Redis or headcount error code, such as `WRONGTYPE`, `TRYAGAIN` or `CLOSED`. */
-export type HeadcountError = Error & { code: string };
+export type HeadcountError = Error & {
+  code: string;
+  /**
+   * Set if a failed command has or may have taken effect. `unconfirmed`: the write was applied and is still being
+   * replicated, but too few nodes acknowledged it in time. `unknown`: the atomic command may or may not have run.
+   */
+  outcome?: "unconfirmed" | "unknown";
+};
 
 export function failure(code: string, text: string): HeadcountError {
   return Object.assign(new Error(text), { code });
 }
-
 
 /** Receives a stream's items. `end` is called once: with an error, or without one if the stream or its node ended. */
 export interface Listener {
@@ -20,8 +26,16 @@ interface Call {
   reject(error: HeadcountError): void;
 }
 
-/** Event kinds. They must match `mail.rs`. */
-const [ANSWER, FAILURE, ITEM, END] = [0, 1, 2, 3];
+/** Event kinds. They must match the native module's. */
+const [ANSWER, FAILURE, ITEM, END, FAILURE_WITH_OUTCOME] = [0, 1, 2, 3, 4];
+
+/** Returns the error that a native event reports, if any. */
+function errorOf(kind: number, first: Piece, second: Piece): HeadcountError | undefined {
+  if (kind === FAILURE) return failure(first as string, second as string);
+  if (kind !== FAILURE_WITH_OUTCOME) return undefined;
+  const [code, message] = first as [string, string];
+  return Object.assign(failure(code, message), { outcome: second as NonNullable<HeadcountError["outcome"]> });
+}
 
 /**
  * The last address allocated. Addresses are unique in the thread, because the streams of all nodes share one table,
@@ -89,7 +103,7 @@ export class Mail {
         this.#streams.get(address)?.item(first);
         continue;
       }
-      const error = kind === FAILURE ? failure(first as string, second as string) : undefined;
+      const error = errorOf(kind, first, second);
       const call = this.#calls.get(address);
       this.#calls.delete(address);
       if (kind === ANSWER) call?.resolve(first);

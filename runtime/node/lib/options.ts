@@ -100,8 +100,8 @@ export function toToml(options: object, table = ""): string {
     .join("\n");
 }
 
-/** Rewrites a settings file error so that it refers to the JavaScript option names. */
+/** Rewrites a settings file error so that it refers to the JavaScript option names. Only its wording changes. */
 export function inOptions(error: HeadcountError): HeadcountError {
-  const text = error.message.replace(/^options, line \d+: /, "").replace("there is no setting", "there is no option").replace(/^setting /, "the option ");
+  const text = error.message.replace(/^options, line \d+: /, "").replace(/^setting /, "the option ").replace(/\bsetting(?= `)/, "option");
   return failure(error.code, toCamel(text));
 }

@@ -13,7 +13,7 @@ use napi_derive::napi;
 
 use crate::data::{Data, Failure, Piece, failure};
 use crate::handles::{Handle, with};
-use crate::mail::Address;
+use crate::mail::{Address, News};
 use crate::plain::{Plain, function};
 
 /// Runs a command. An immediate result is returned; otherwise the result is delivered to `call`.
@@ -74,11 +74,32 @@ fn now_or_later(
     let _runtime = handle.thread.enter();
     let mut answer = answer.boxed();
     if let Some(answer) = (&mut answer).now_or_never() {
-        return answer.map_err(|error| failure(&error));
+        return match answer.map_err(|error| error_event(&error)) {
+            Ok(value) => Ok(value),
+            Err(News::Failure(error)) => Err(error),
+            // A thrown error has only a code and a message, so one with an outcome goes through the queue.
+            Err(event) => {
+                handle.mail.put(call, event);
+                Ok(Piece::Later)
+            }
+        };
     }
     let mail = Arc::clone(&handle.mail);
-    handle.thread.spawn(async move { mail.answer(call, answer.await.map_err(|error| failure(&error))) });
+    handle.thread.spawn(async move {
+        let event = answer.await.map_or_else(|error| error_event(&error), News::Answer);
+        mail.put(call, event);
+    });
     Ok(Piece::Later)
+}
+
+/// The event for a failed command. Errors after which it has or may have taken effect share the code `ERR` with many
+/// others, so they also carry an outcome.
+fn error_event(error: &Error) -> News {
+    match error {
+        Error::NotConfirmed { .. } => News::FailureWithOutcome(failure(error), "unconfirmed"),
+        Error::OutcomeUnknown => News::FailureWithOutcome(failure(error), "unknown"),
+        _ => News::Failure(failure(error)),
+    }
 }
 
 fn piece(reply: &Reply, is_raw: bool) -> Piece {

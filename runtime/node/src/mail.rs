@@ -24,6 +24,8 @@ pub(crate) enum News {
     Answer(Piece),
     /// The failure of a call or a stream.
     Failure(Failure),
+    /// The failure of a command that has or may have taken effect, and the value of its error's `outcome` property.
+    FailureWithOutcome(Failure, &'static str),
     /// An item of a stream.
     Item(Piece),
     /// The end of a stream.
@@ -100,6 +102,10 @@ impl Mail {
                 News::Failure(error) => (1, Piece::Text(error.status), Piece::Text(error.reason)),
                 News::Item(item) => (2, item, Piece::Nothing),
                 News::End => (3, Piece::Nothing, Piece::Nothing),
+                News::FailureWithOutcome(error, outcome) => {
+                    let parts = vec![Piece::Text(error.status), Piece::Text(error.reason)];
+                    (4, Piece::List(parts), Piece::Text(outcome.to_owned()))
+                }
             };
             [Piece::Number(to as f64), Piece::Number(f64::from(kind)), first, second]
         };

@@ -36,7 +36,7 @@ const KNOWN = 500; // ms
 const CHECKED = 1_000; // ms
 
 /** Whether the write was applied locally and only its acknowledgement timed out. */
-const isKept = (error: HeadcountError): boolean => error.message.includes("this node keeps it");
+const isKept = (error: HeadcountError): boolean => error.outcome === "unconfirmed";
 
 /** The source of the driver's node: a `HeadcountPresence`. */
 interface WithNode {

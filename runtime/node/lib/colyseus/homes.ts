@@ -10,8 +10,8 @@ const PAUSE = 100; // ms
 /** Whether the command was not executed and may succeed if retried. */
 export const isRefused = (error: HeadcountError): boolean => error.code === "TRYAGAIN";
 
-/** Whether the command's outcome is unknown. Other errors share its code, so the message is matched. */
-export const isUnknown = (error: HeadcountError): boolean => error.message.includes("may have been carried out");
+/** Whether the command may or may not have been executed. */
+export const isUnknown = (error: HeadcountError): boolean => error.outcome === "unknown";
 
 export class Homes {
   #silentSince: number | undefined;

@@ -7,7 +7,7 @@ import { Counts } from "../../dist/colyseus/counts.js";
 
 const failure = (code, message) => Object.assign(new Error(message), { code });
 const REFUSED = failure("TRYAGAIN", "TRYAGAIN nodes are joining or leaving");
-const UNKNOWN = failure("ERR", "ERR the key's home did not answer in time; the command may have been carried out, or may still be");
+const UNKNOWN = Object.assign(failure("ERR", "ERR any text"), { outcome: "unknown" });
 const TOO_LONG = failure("ERR", "ERR a field of 100000 bytes is over the limit");
 
 /** A home that first fails in these ways, and whether it counts all the same. */
