@@ -1,4 +1,4 @@
-// What the scripts share that use a page as people would, in a headless Chromium.
+// Shared helpers for the scripts that test pages in a headless Chromium.
 //
 // Chromium is `$CHROMIUM` or found on the PATH. Its driver is pinned in `examples/game/package.json` and installed
 // below cargo's target directory.
@@ -22,7 +22,7 @@ function chromium() {
   const names = ["chromium", "chromium-browser", "google-chrome"];
   const folders = (process.env.PATH ?? "").split(path.delimiter);
   const files = folders.flatMap((folder) => names.map((name) => path.join(folder, name)));
-  return process.env.CHROMIUM || files.find((file) => fs.existsSync(file)) || fail("There is no Chromium: install it, or name it in CHROMIUM.");
+  return process.env.CHROMIUM || files.find((file) => fs.existsSync(file)) || fail("Chromium was not found: install it, or set CHROMIUM to its path.");
 }
 
 function driver() {
@@ -41,12 +41,12 @@ function launch() {
   const flags = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking"];
   return driver().chromium.launch({
     executablePath: chromium(),
-    chromiumSandbox: process.getuid?.() !== 0, // as root there is none
+    chromiumSandbox: process.getuid?.() !== 0, // the sandbox is unavailable to root
     args: [...flags, "--disable-component-update", "--disable-sync"],
   });
 }
 
-/** Ports of this machine that nobody uses. */
+/** Returns loopback ports that are currently free. */
 async function freePorts(count) {
   const servers = Array.from({ length: count }, () => net.createServer().listen(0, "127.0.0.1"));
   await Promise.all(servers.map((server) => once(server, "listening")));
@@ -55,7 +55,7 @@ async function freePorts(count) {
   return ports;
 }
 
-/** Starts three servers of an example, which end with this script, and waits until they are open. */
+/** Starts three servers of an example and waits until they are listening. They exit with this script. */
 async function startServers(example) {
   const ports = await freePorts(6);
   const nodes = ports.slice(3).map((port) => `127.0.0.1:${port}`);
@@ -67,7 +67,7 @@ async function startServers(example) {
     return Object.assign(server, { title: `${example}-${ports[index]}`, url: `http://127.0.0.1:${ports[index]}` });
   });
   for (const server of servers) {
-    const ended = once(server, "exit").then(() => assert.fail("a server did not start; the line above says why"));
+    const ended = once(server, "exit").then(() => assert.fail("a server did not start; see its output above"));
     await Promise.race([once(server.stdout, "data"), ended]);
   }
   return servers;

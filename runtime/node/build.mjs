@@ -72,15 +72,15 @@ function stageManual() {
   const docs = path.join(root, "docs");
   copy(docs, fs.readdirSync(docs).filter((name) => name.endsWith(".md")), path.join(staging, "docs"));
   copy(docs, ["node.md"], path.join(staging, "test"));
-  const page = fs.readFileSync(path.join(docs, "node.md"), "utf8");
-  fs.writeFileSync(path.join(staging, "README.md"), page.replace(/]\(([a-z-]*\.md)/g, "](docs/$1"));
+  const manual = fs.readFileSync(path.join(docs, "node.md"), "utf8");
+  fs.writeFileSync(path.join(staging, "README.md"), manual.replace(/]\(([a-z-]*\.md)/g, "](docs/$1"));
 }
 
 function stageBinaries(directory) {
-  const { PROGRAM, platform } = createRequire(import.meta.url)(path.join(staging, "dist/platform.js"));
+  const { CLI_FILE_NAME, platform } = createRequire(import.meta.url)(path.join(staging, "dist/platform.js"));
   const native = path.join(staging, "native", platform());
   const built = path.join(target, directory);
-  copy(built, [PROGRAM], native);
+  copy(built, [CLI_FILE_NAME], native);
   fs.copyFileSync(path.join(built, MODULES[process.platform] ?? "libheadcount_node.so"), path.join(native, "headcount.node"));
 }
 

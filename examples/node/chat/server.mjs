@@ -1,4 +1,4 @@
-// A chat on Socket.IO. Who talks in a room is heard by all who are in it, on any process.
+// A Socket.IO chat. A message reaches everyone in its room, on any process.
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
 
@@ -12,7 +12,7 @@ await node.ready();
 
 const page = readFileSync(new URL("page.html", import.meta.url));
 const http = createServer((request, response) => response.setHeader("content-type", "text/html; charset=utf-8").end(page));
-const io = new Server(http, { adapter: createAdapter(node) }); // the line that joins the processes
+const io = new Server(http, { adapter: createAdapter(node) }); // this line connects the processes
 
 io.on("connection", (socket) => {
   socket.emit("welcome", node.me().name);
@@ -23,7 +23,7 @@ io.on("connection", (socket) => {
     io.to(socket.data.room).emit("line", node.me().name, `${socket.data.name} is here`);
   });
   socket.on("say", (text) => io.to(socket.data.room ?? socket.id).emit("line", socket.data.name, String(text)));
-  socket.on("who", async (answer) => answer((await io.in(socket.data.room ?? socket.id).fetchSockets()).map((other) => other.data.name).sort()));
+  socket.on("who", async (ack) => ack((await io.in(socket.data.room ?? socket.id).fetchSockets()).map((other) => other.data.name).sort()));
 });
 
 http.listen(Number(port), "127.0.0.1", () => process.send("ready"));

@@ -1,4 +1,4 @@
-// A game on Colyseus: four players colour a floor. A player who comes to one process may get a seat in a room of
+// A Colyseus game: four players colour a floor. A player who connects to one process may get a seat in a room on
 // another.
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
@@ -42,14 +42,14 @@ class Floor extends Room {
 const server = new Server({
   transport: new WebSocketTransport(),
   presence,
-  driver: new HeadcountDriver(presence), // with the line above, all that joins the processes
+  driver: new HeadcountDriver(presence), // this line and the previous one connect the processes
   publicAddress: `127.0.0.1:${gamePort}`,
   greet: false,
 });
 server.define("floor", Floor);
 await server.listen(Number(gamePort), "127.0.0.1");
 
-const read = (place) => readFileSync(new URL(place, import.meta.url), "utf8");
+const read = (file) => readFileSync(new URL(file, import.meta.url), "utf8");
 const files = {
   "/": ["text/html; charset=utf-8", read("page.html").replace("GAME", `http://127.0.0.1:${gamePort}`)],
   "/colyseus.js": ["text/javascript", read("../node_modules/@colyseus/sdk/dist/colyseus.js")],

@@ -1,6 +1,6 @@
-// Colyseus' three presences side by side: calls a second, and how long a message takes.
+// Compares three Colyseus presences: throughput and message latency.
 //
-//   runtime/node/build && node bench/presence.mjs     (in the folder that it names)
+//   runtime/node/build && node bench/presence.mjs     (in the directory that the build prints)
 import { fork } from "node:child_process";
 import { once } from "node:events";
 import { fileURLToPath } from "node:url";
@@ -17,8 +17,8 @@ const MESSAGES = 2000;
 
 const median = (values) => values.sort((a, b) => a - b)[values.length >> 1];
 
-/** Thousand awaited calls a second. */
-async function pace(call) {
+/** Measures throughput, in thousands of awaited calls per second. */
+async function throughput(call) {
   const rates = [];
   for (let round = 0; round < ROUNDS; round++) {
     const start = performance.now();
@@ -29,17 +29,17 @@ async function pace(call) {
   return median(rates);
 }
 
-/** Microseconds from `publish` until the answer to the message is here, halved when it comes from elsewhere. */
-async function delay(presence, topic, answerTopic, ways) {
-  let heard;
-  await presence.subscribe(answerTopic, () => heard());
+/** Measures the median time from `publish` to the reply, in microseconds per hop. */
+async function latency(presence, topic, answerTopic, hops) {
+  let onMessage;
+  await presence.subscribe(answerTopic, () => onMessage());
   const times = [];
   for (let n = 0; n < MESSAGES; n++) {
     const start = performance.now();
-    const answered = new Promise((resolve) => (heard = resolve));
+    const answered = new Promise((resolve) => (onMessage = resolve));
     presence.publish(topic, n);
     await answered;
-    times.push(((performance.now() - start) * 1000) / ways);
+    times.push(((performance.now() - start) * 1000) / hops);
   }
   await presence.unsubscribe(answerTopic);
   return median(times);
@@ -51,7 +51,7 @@ const open = {
 };
 
 if (process.argv[2]) {
-  // The other process: it answers each message.
+  // The child process, which echoes each message.
   const [, , kind, where] = process.argv;
   const presence = open[kind](kind === "redis" ? Number(where) : where);
   await presence.node;
@@ -71,12 +71,12 @@ if (process.argv[2]) {
   };
   for (const [name, call] of Object.entries(calls)) {
     rows[name] = {};
-    for (const [kind, presence] of Object.entries(presences)) rows[name][kind] = Math.round(await pace(call(presence)));
+    for (const [kind, presence] of Object.entries(presences)) rows[name][kind] = Math.round(await throughput(call(presence)));
   }
-  const here = "until heard in this process, us";
+  const here = "latency in this process, us";
   rows[here] = {};
-  for (const [kind, presence] of Object.entries(presences)) rows[here][kind] = Math.round(await delay(presence, "echo", "echo", 1));
-  const there = "until heard in another process, us";
+  for (const [kind, presence] of Object.entries(presences)) rows[here][kind] = Math.round(await latency(presence, "echo", "echo", 1));
+  const there = "latency to another process, us";
   rows[there] = {};
   for (const [kind, argument, presence] of [
     ["redis", redis.port, "RedisPresence"],
@@ -84,7 +84,7 @@ if (process.argv[2]) {
   ]) {
     const other = fork(fileURLToPath(import.meta.url), [kind, argument]);
     await once(other, "message");
-    rows[there][presence] = Math.round(await delay(presences[presence], "ping", "pong", 2));
+    rows[there][presence] = Math.round(await latency(presences[presence], "ping", "pong", 2));
     other.kill("SIGKILL");
   }
   console.table(rows);

@@ -1,9 +1,9 @@
-// A Redis for one run, on a port that nobody uses.
+// Starts a temporary Redis server on a free port.
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import net from "node:net";
 
-const opens = (port) => new Promise((resolve) => net.connect(port, "127.0.0.1").on("connect", () => resolve(true)).on("error", () => resolve(false)));
+const isListening = (port) => new Promise((resolve) => net.connect(port, "127.0.0.1").on("connect", () => resolve(true)).on("error", () => resolve(false)));
 
 export async function startRedis() {
   const free = net.createServer().listen(0, "127.0.0.1");
@@ -12,6 +12,6 @@ export async function startRedis() {
   await once(free.close(), "close");
   const redis = spawn("redis-server", ["--port", port, "--bind", "127.0.0.1", "--save", "", "--appendonly", "no"], { stdio: "ignore" });
   await Promise.race([once(redis, "error").then(([error]) => Promise.reject(error)), once(redis, "spawn")]);
-  while (!(await opens(port))) await new Promise((resolve) => setTimeout(resolve, 20));
+  while (!(await isListening(port))) await new Promise((resolve) => setTimeout(resolve, 20));
   return { port, end: () => redis.kill() };
 }

@@ -1,12 +1,12 @@
-// A room with 100 clients on each of two Socket.IO servers: over a Redis, and with headcount.
+// Compares the Redis and headcount adapters on a room with 100 clients on each of two Socket.IO servers.
 //
-//   runtime/node/build && node bench/socketio.mjs     (in the folder that it names)
+//   runtime/node/build && node bench/socketio.mjs     (in the directory that the build prints)
 import { fork } from "node:child_process";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { fileURLToPath } from "node:url";
 
-import { createAdapter as overRedis } from "@socket.io/redis-adapter";
+import { createAdapter as createRedisAdapter } from "@socket.io/redis-adapter";
 import { Node } from "headcount";
 import { createAdapter } from "headcount/socket.io";
 import { createClient } from "redis";
@@ -24,7 +24,7 @@ async function serve(kind, where) {
   if (kind === "redis") {
     const clients = [1, 2].map(() => createClient({ url: `redis://127.0.0.1:${where}` }));
     await Promise.all(clients.map((client) => client.connect()));
-    adapter = overRedis(...clients);
+    adapter = createRedisAdapter(...clients);
   } else {
     const node = await Node.start({ listen: "127.0.0.1:0", seeds: where ? [where] : [] });
     await node.ready();
@@ -40,29 +40,29 @@ async function serve(kind, where) {
   http.listen(0, "127.0.0.1", () => process.send({ port: http.address().port, address }));
 }
 
-const at = (values, part) => values.sort((a, b) => a - b)[Math.floor(values.length * part)];
+const percentile = (values, part) => values.sort((a, b) => a - b)[Math.floor(values.length * part)];
 
 async function measure(kind, where) {
   const servers = [];
   for (let n = 0; n < 2; n++) {
     const child = fork(fileURLToPath(import.meta.url), [kind, where ?? ""]);
-    const [is] = await once(child, "message");
-    where ??= is.address;
-    servers.push({ child, ...is });
+    const [info] = await once(child, "message");
+    where ??= info.address;
+    servers.push({ child, ...info });
   }
   const clients = servers.flatMap(({ port }) => Array.from({ length: CLIENTS }, () => connect(`http://127.0.0.1:${port}`, { transports: ["websocket"], forceNew: true })));
   await Promise.all(clients.map((client) => once(client, "connect")));
-  await new Promise((resolve) => setTimeout(resolve, 500)); // joins are on their way
-  let heard = 0;
+  await new Promise((resolve) => setTimeout(resolve, 500)); // wait for the joins to replicate
+  let received = 0;
   let delays = [];
   let all;
   clients.forEach((client, index) => client.on("said", (sent) => {
-    // Only the clients of the other server say how long a packet takes between servers.
+    // Only the other server's clients measure the latency between servers.
     if (index >= CLIENTS && sent) delays.push(performance.now() - sent);
-    if (++heard === all.expected) all.resolve();
+    if (++received === all.expected) all.resolve();
   }));
   const say = async (packets, pause) => {
-    heard = 0;
+    received = 0;
     const done = new Promise((resolve) => (all = { expected: packets * clients.length, resolve }));
     const start = performance.now();
     for (let n = 0; n < packets; n++) {
@@ -75,7 +75,7 @@ async function measure(kind, where) {
   await say(50, 5);
   delays = [];
   await say(PACKETS, 5);
-  const row = { "median, ms": at(delays, 0.5).toFixed(2), "99th percentile, ms": at(delays, 0.99).toFixed(2) };
+  const row = { "median, ms": percentile(delays, 0.5).toFixed(2), "99th percentile, ms": percentile(delays, 0.99).toFixed(2) };
   row["thousand deliveries a second"] = Math.round(await say(BURST));
   clients.forEach((client) => client.close());
   servers.forEach(({ child }) => child.kill("SIGKILL"));

@@ -1,6 +1,7 @@
 // Client for actors hosted by Rust nodes: messages, seats and matchmaking queues. All values are JSON.
-import { type HeadcountError, type Mail, callUser, failure, nextAddress } from "./mail.js";
-import { type Kind, type Piece, native } from "./native.js";
+import { type Dispatcher, invokeCallback, nextCallId } from "./dispatcher.js";
+import { type HeadcountError, createError } from "./errors.js";
+import { type ActorKind, type NativeValue, native } from "./native.js";
 import type { Ending } from "./presence.js";
 
 /** Callbacks of a player or follower. None is called before the promise from `join` or `follow` has resolved. */
@@ -31,18 +32,18 @@ export interface Found {
 /** A handle to the actors of one kind, on all nodes. */
 export class Actors {
   /** @internal */
-  readonly kind: Kind;
-  readonly #mail: Mail;
+  readonly kind: ActorKind;
+  readonly #dispatcher: Dispatcher;
 
   /** @internal */
-  constructor(kind: Kind, mail: Mail) {
+  constructor(kind: ActorKind, dispatcher: Dispatcher) {
     this.kind = kind;
-    this.#mail = mail;
+    this.#dispatcher = dispatcher;
   }
 
   /** Returns a handle with a different timeout for each call. The default is 15,000 ms. */
   within(milliseconds: number): Actors {
-    return new Actors({ ...this.kind, milliseconds }, this.#mail);
+    return new Actors({ ...this.kind, milliseconds }, this.#dispatcher);
   }
 
   /** Starts an actor on one of the hosts, unless one with this id already exists. */
@@ -57,12 +58,12 @@ export class Actors {
 
   /** Seats a player in an actor, in the seat reserved for that player or else in a free one. */
   join(id: string, player: string, follower: Follower = {}): Promise<Seat> {
-    return this.seat(id, undefined, player, follower);
+    return this.takeSeat(id, undefined, player, follower);
   }
 
   /** Returns the pool with this name, whose matches have `seats` seats each. */
   pool(name: string, seats: number): Pool {
-    return new Pool(this, name, whole("the number of seats", seats, 1), []);
+    return new Pool(this, name, checkInteger("the number of seats", seats, 1), []);
   }
 
   /** Lists the matches of a pool, from this node's replica. */
@@ -73,12 +74,12 @@ export class Actors {
   /** @internal */
   async call(start: (stream: number) => void, signal?: AbortSignal): Promise<string> {
     signal?.throwIfAborted();
-    const stream = nextAddress();
-    const abort = () => this.#mail.reject(stream, signal?.reason as HeadcountError);
+    const stream = nextCallId();
+    const abort = () => this.#dispatcher.reject(stream, signal?.reason as HeadcountError);
     start(stream);
     signal?.addEventListener("abort", abort);
     try {
-      return (await this.#mail.answer(stream)) as string;
+      return (await this.#dispatcher.waitFor(stream)) as string;
     } finally {
       signal?.removeEventListener("abort", abort);
       native.endStream(stream);
@@ -86,42 +87,42 @@ export class Actors {
   }
 
   /** @internal */
-  async seat(name: string, seats: number | undefined, player: string, follower: Follower): Promise<Seat> {
-    const { id, stream, silence } = await this.hear((stream) => native.takeSeat(this.kind, name, seats, player, stream), follower);
+  async takeSeat(name: string, seats: number | undefined, player: string, follower: Follower): Promise<Seat> {
+    const { id, stream, mute } = await this.openStream((stream) => native.takeSeat(this.kind, name, seats, player, stream), follower);
     return new Seat(this, id, player, (holds) => {
-      silence();
+      mute();
       native.leaveSeat(stream, holds);
     });
   }
 
   /** @internal */
-  async hear(start: (stream: number) => void, follower: Follower) {
-    if (typeof follower !== "object") throw failure("BADOPTION", "the last argument is an object, such as { event: (event) => .. }");
-    const stream = nextAddress();
-    const silence = () => void (follower = {});
+  async openStream(start: (stream: number) => void, follower: Follower) {
+    if (typeof follower !== "object") throw createError("BADOPTION", "the last argument must be an object, such as { event: (event) => ... }");
+    const stream = nextCallId();
+    const mute = () => void (follower = {});
     const free = () => {
-      this.#mail.forget(stream);
+      this.#dispatcher.remove(stream);
       native.leaveSeat(stream, false);
       native.endStream(stream);
     };
     // Defer callbacks: the first event arrives with the reply, before the caller has stored its seat in a variable.
-    const soon = (call: () => void) => void setImmediate(callUser, call);
-    let failed: HeadcountError | undefined;
-    const item = (item: Piece) => {
-      if (Array.isArray(item)) failed = failure(item[0] as string, item[1] as string);
-      else soon(() => (typeof item === "string" ? follower.event?.(JSON.parse(item)) : follower.gap?.()));
+    const defer = (call: () => void) => void setImmediate(invokeCallback, call);
+    let endError: HeadcountError | undefined;
+    const item = (item: NativeValue) => {
+      if (Array.isArray(item)) endError = createError(item[0] as string, item[1] as string);
+      else defer(() => (typeof item === "string" ? follower.event?.(JSON.parse(item)) : follower.gap?.()));
     };
     const end = () => {
       free();
-      if (this.#mail.isClosed) failed ??= failure("CLOSED", "this node has left the cluster");
-      soon(() => follower.end?.(failed));
+      if (this.#dispatcher.isClosed) endError ??= createError("CLOSED", "this node has left the cluster");
+      defer(() => follower.end?.(endError));
     };
-    this.#mail.listen(stream, { item, end });
+    this.#dispatcher.listen(stream, { item, end });
     try {
       start(stream);
-      return { id: (await this.#mail.answer(stream)) as string, stream, silence, free };
+      return { id: (await this.#dispatcher.waitFor(stream)) as string, stream, mute, free };
     } catch (error) {
-      silence();
+      mute();
       free();
       throw error;
     }
@@ -162,10 +163,10 @@ export class ActorRef {
 
   /** Subscribes to the events that the actor emits from now on, without taking a seat. */
   async follow(follower: Follower): Promise<Ending> {
-    const { silence, free } = await this.#actors.hear((stream) => native.followActor(this.#actors.kind, this.id, stream), follower);
+    const { mute, free } = await this.#actors.openStream((stream) => native.followActor(this.#actors.kind, this.id, stream), follower);
     return {
       end: () => {
-        silence();
+        mute();
         free();
       },
     };
@@ -215,12 +216,12 @@ export class Pool {
    * defaults are 50 and 25.
    */
   widening(atFirst: number, eachSecond: number): Pool {
-    return new Pool(this.#actors, this.#name, this.#seats, [atFirst, eachSecond].map((by) => whole("a widening", by, 0)));
+    return new Pool(this.#actors, this.#name, this.#seats, [atFirst, eachSecond].map((by) => checkInteger("a widening value", by, 0)));
   }
 
   /** Seats a player in the fullest match that has a free seat, or in a new one. */
   join(player: string, follower: Follower = {}): Promise<Seat> {
-    return this.#actors.seat(this.#name, this.#seats, player, follower);
+    return this.#actors.takeSeat(this.#name, this.#seats, player, follower);
   }
 
   /**
@@ -228,13 +229,13 @@ export class Pool {
    * removes the party from the queue.
    */
   async queue(party: string | string[], rating: number, { signal }: { signal?: AbortSignal } = {}): Promise<Found> {
-    const rounded = whole("a rating", Math.round(rating), -(2 ** 31));
+    const rounded = checkInteger("a rating", Math.round(rating), -(2 ** 31));
     const start = (stream: number) => native.queueParty(this.#actors.kind, this.#name, this.#seats, this.#widening, [party].flat(), rounded, stream);
     return JSON.parse(await this.#actors.call(start, signal)) as Found;
   }
 }
 
-function whole(what: string, number: number, least: number): number {
-  if (Number.isInteger(number) && number >= least && number < 2 ** 31) return number;
-  throw failure("BADOPTION", `${what} is a whole number from ${String(least)} to 2^31 - 1, not ${String(number)}`);
+function checkInteger(what: string, value: number, min: number): number {
+  if (Number.isInteger(value) && value >= min && value < 2 ** 31) return value;
+  throw createError("BADOPTION", `${what} must be an integer from ${String(min)} to 2^31 - 1, not ${String(value)}`);
 }

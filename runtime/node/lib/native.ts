@@ -1,20 +1,20 @@
 // Loads the native module for this platform and declares its interface. The functions are documented in `src/`.
-import { built } from "./platform.js";
+import { binaryPath } from "./platform.js";
 
 /** A key or a value. Numbers are stored as text. */
 export type Data = string | number | Uint8Array;
 /** A value returned by the native module. `undefined` means that the result is delivered later. */
-export type Piece = null | undefined | number | string | Buffer | Piece[];
+export type NativeValue = null | undefined | number | string | Buffer | NativeValue[];
 
 /** An actor kind, the node that calls it, and the call timeout. */
-export interface Kind {
+export interface ActorKind {
   node: number;
   name: string;
   milliseconds?: number;
 }
 
 /** Fast paths for the most common commands. */
-export interface Commonest {
+export interface FastPaths {
   get(handle: number, key: Data): string | null;
   set(handle: number, key: Data, value: Data): void;
   incrby(handle: number, key: Data, by: number): number;
@@ -30,7 +30,7 @@ export interface Commonest {
 export interface Native {
   begin(): number;
   start(options: string, wake: () => void, call: number): number;
-  take(node: number): Piece[];
+  take(node: number): NativeValue[];
   ready(node: number, call: number): void;
   members(node: number): string;
   respAddress(node: number): string | null;
@@ -44,10 +44,10 @@ export interface Native {
   acknowledged(handle: number, nodes: number, milliseconds: number): number;
   endHandle(handle: number): void;
 
-  run(handle: number, words: Data[], call: number): Piece;
-  count(handle: number, words: Data[], call: number): string | undefined;
-  compareAndSet(handle: number, key: Data, expected: Data | null, next: Data | null, call: number): Piece;
-  commonest(): Commonest;
+  run(handle: number, args: Data[], call: number): NativeValue;
+  count(handle: number, args: Data[], call: number): string | undefined;
+  compareAndSet(handle: number, key: Data, expected: Data | null, next: Data | null, call: number): NativeValue;
+  commonest(): FastPaths;
 
   subscribe(handle: number, name: Data, isPattern: boolean, stream: number): void;
   watch(handle: number, key: Data, isPrefix: boolean, stream: number): void;
@@ -64,25 +64,25 @@ export interface Native {
   nodesWith(rooms: number, to: string[]): string[];
   allRooms(rooms: number): string[];
   closeRooms(rooms: number): void;
-  orderIn(rooms: number, to: string[], except: string[], order: string, args: Data[], call: number): void;
+  orderIn(rooms: number, to: string[], except: string[], operation: string, args: Data[], call: number): void;
 
   serve(node: number, name: string, isRaw: boolean, stream: number): void;
-  reply(question: number, value: Data | null): void;
+  reply(requestId: number, value: Data | null): void;
   ask(node: number, other: string, name: string, value: Data, milliseconds: number, call: number): void;
   askAll(node: number, name: string, value: Data, milliseconds: number, call: number): void;
 
-  createActor(kind: Kind, id: string, stream: number): void;
-  askActor(kind: Kind, id: string, name: string, message: string, stream: number): void;
-  tellActor(kind: Kind, id: string, name: string, message: string): void;
-  listMatches(kind: Kind, pool: string): string;
-  followActor(kind: Kind, id: string, stream: number): void;
-  takeSeat(kind: Kind, name: string, seats: number | undefined, player: string, stream: number): void;
+  createActor(kind: ActorKind, id: string, stream: number): void;
+  askActor(kind: ActorKind, id: string, name: string, message: string, stream: number): void;
+  tellActor(kind: ActorKind, id: string, name: string, message: string): void;
+  listMatches(kind: ActorKind, pool: string): string;
+  followActor(kind: ActorKind, id: string, stream: number): void;
+  takeSeat(kind: ActorKind, name: string, seats: number | undefined, player: string, stream: number): void;
   leaveSeat(stream: number, holds: boolean): void;
-  queueParty(kind: Kind, pool: string, seats: number, widening: number[], party: string[], rating: number, stream: number): void;
+  queueParty(kind: ActorKind, pool: string, seats: number, widening: number[], party: string[], rating: number, stream: number): void;
 
   openEmitter(cluster: string, key: string | undefined, nodes: string[], wake: () => void, call: number): number;
-  takeForEmitter(emitter: number): Piece[];
-  order(emitter: number, namespace: string, to: string[], except: string[], order: string, args: string[], call: number): void;
+  takeForEmitter(emitter: number): NativeValue[];
+  order(emitter: number, namespace: string, to: string[], except: string[], operation: string, args: string[], call: number): void;
   emitPacket(emitter: number, namespace: string, to: string[], except: string[], isVolatile: boolean, packet: Data, call: number): void;
   askServer(emitter: number, name: string, request: Data, call: number): void;
   emitToServers(emitter: number, topic: string, event: Data, call: number): void;
@@ -93,9 +93,9 @@ export interface Native {
 }
 
 /** The path of the native module. A node cannot be used with the module of another installation of the package. */
-export const place = built("headcount.node");
+export const modulePath = binaryPath("headcount.node");
 // eslint-disable-next-line @typescript-eslint/no-require-imports -- only `require` loads such modules
-export const native = require(place) as Native;
+export const native = require(modulePath) as Native;
 /** The index of this copy of the code in its thread, starting at 0. */
-export const copy = native.begin();
-export const commonest = native.commonest();
+export const copyIndex = native.begin();
+export const fastPaths = native.commonest();

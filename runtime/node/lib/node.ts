@@ -2,14 +2,15 @@
 import { EventEmitter } from "node:events";
 
 import { Actors } from "./actors.js";
-import { type HeadcountError, Mail, failure, nextAddress } from "./mail.js";
-import { native, place } from "./native.js";
-import { type NodeOptions, inOptions, toToml } from "./options.js";
+import { Dispatcher, nextCallId } from "./dispatcher.js";
+import { type HeadcountError, createError } from "./errors.js";
+import { native, modulePath } from "./native.js";
+import { type NodeOptions, toOptionError, toToml } from "./options.js";
 import { type Ending, Presence } from "./presence.js";
 import { Rooms } from "./rooms.js";
 
 /** The default timeout for requests and `save`, in milliseconds. */
-const WITHIN = 5_000;
+const DEFAULT_TIMEOUT_MS = 5_000;
 
 /** Handles a request from another node. If it throws, the request fails, but the error's message is not sent. */
 export type Handler = (value: unknown, from: string) => unknown;
@@ -17,12 +18,12 @@ export type Handler = (value: unknown, from: string) => unknown;
 /** One node's reply to a request, or an error. */
 export type Told = { reply: unknown; error?: never } | { error: string; reply?: never };
 
-async function reply(answer: () => unknown, number: number): Promise<void> {
+async function sendReply(handle: () => unknown, requestId: number): Promise<void> {
   try {
-    const reply: unknown = await answer();
-    native.reply(number, JSON.stringify(reply ?? null));
+    const reply: unknown = await handle();
+    native.reply(requestId, JSON.stringify(reply ?? null));
   } catch (error) {
-    native.reply(number, null);
+    native.reply(requestId, null);
     process.emitWarning(error instanceof Error ? error : String(error));
   }
 }
@@ -55,17 +56,17 @@ export interface NodeEvents {
 export class Node extends EventEmitter<NodeEvents> {
   readonly presence: Presence;
   /** @internal */
-  readonly place = place;
-  readonly #number: number;
-  readonly #mail: Mail;
+  readonly modulePath = modulePath;
+  readonly #id: number;
+  readonly #dispatcher: Dispatcher;
   #leaving?: Promise<string>;
 
-  private constructor(number: number, mail: Mail) {
+  private constructor(id: number, dispatcher: Dispatcher) {
     super();
-    this.#number = number;
-    this.#mail = mail;
-    this.presence = new Presence(native.presence(number), mail);
-    mail.listen(0, {
+    this.#id = id;
+    this.#dispatcher = dispatcher;
+    this.presence = new Presence(native.presence(id), dispatcher);
+    dispatcher.listen(0, {
       item: (member) => this.emit("member", JSON.parse(member as string) as Member),
       end: () => this.#end("it had stopped before"),
     });
@@ -76,31 +77,31 @@ export class Node extends EventEmitter<NodeEvents> {
    * for the cluster's data.
    */
   static async start(options: NodeOptions = {}): Promise<Node> {
-    if (typeof options !== "object" || (options as unknown) === null) throw failure("BADOPTION", "options are an object, such as { seeds: [\"127.0.0.1:7947\"] }");
-    const mail = new Mail();
-    const call = nextAddress();
-    let number: number | undefined;
+    if (typeof options !== "object" || (options as unknown) === null) throw createError("BADOPTION", "options must be an object, such as { seeds: [\"127.0.0.1:7947\"] }");
+    const dispatcher = new Dispatcher();
+    const call = nextCallId();
+    let id: number | undefined;
     try {
-      const started = native.start(toToml(options), () => mail.deliver(native.take(started)), call);
-      number = started;
-      await mail.answer(call);
-      return new Node(number, mail);
+      const started = native.start(toToml(options), () => dispatcher.dispatch(native.take(started)), call);
+      id = started;
+      await dispatcher.waitFor(call);
+      return new Node(id, dispatcher);
     } catch (error) {
-      if (number !== undefined) native.kill(number);
-      throw inOptions(error as HeadcountError);
+      if (id !== undefined) native.kill(id);
+      throw toOptionError(error as HeadcountError);
     }
   }
 
   /** Waits until this node has loaded the cluster's data. Resolves with a description of where the data came from. */
   async ready(): Promise<string> {
-    const call = nextAddress();
-    native.ready(this.#number, call);
-    return (await this.#mail.answer(call)) as string;
+    const call = nextCallId();
+    native.ready(this.#id, call);
+    return (await this.#dispatcher.waitFor(call)) as string;
   }
 
   /** Returns the members that are up or down, with this node first. */
   members(): Member[] {
-    return JSON.parse(native.members(this.#number)) as Member[];
+    return JSON.parse(native.members(this.#id)) as Member[];
   }
 
   /** Returns this node's own member record. */
@@ -110,17 +111,17 @@ export class Node extends EventEmitter<NodeEvents> {
 
   /** The TCP address on which this node serves Redis clients, as `ip:port`, if it does. */
   get respAddress(): string | undefined {
-    return native.respAddress(this.#number) ?? undefined;
+    return native.respAddress(this.#id) ?? undefined;
   }
 
   /** Returns the counters and gauges that `/stats` serves. */
   stats(): { presence: Record<string, number>; cluster: Record<string, unknown> } {
-    return JSON.parse(native.stats(this.#number)) as ReturnType<Node["stats"]>;
+    return JSON.parse(native.stats(this.#id)) as ReturnType<Node["stats"]>;
   }
 
   /** Returns a handle to the actors of a kind. The actors are hosted by Rust nodes. */
   actors(kind: string): Actors {
-    return new Actors({ node: this.#number, name: kind }, this.#mail);
+    return new Actors({ node: this.#id, name: kind }, this.#dispatcher);
   }
 
   /** Opens a namespace of rooms, such as `"/"`, for sending packets to sockets on any node. */
@@ -129,11 +130,11 @@ export class Node extends EventEmitter<NodeEvents> {
   }
 
   /** @internal */
-  async openRooms<Opened>(namespace: string, As: new (number: number, mail: Mail) => Opened): Promise<Opened> {
-    const call = nextAddress();
-    const rooms = native.openRooms(this.#number, namespace, call);
-    await this.#mail.answer(call);
-    return new As(rooms, this.#mail);
+  async openRooms<Opened>(namespace: string, Constructor: new (id: number, dispatcher: Dispatcher) => Opened): Promise<Opened> {
+    const call = nextCallId();
+    const rooms = native.openRooms(this.#id, namespace, call);
+    await this.#dispatcher.waitFor(call);
+    return new Constructor(rooms, this.#dispatcher);
   }
 
   /**
@@ -152,53 +153,53 @@ export class Node extends EventEmitter<NodeEvents> {
   }
 
   async #serve(name: string, isRaw: boolean, handler: (value: string | Buffer, from: string) => unknown): Promise<Ending> {
-    const stream = nextAddress();
-    native.serve(this.#number, name, isRaw, stream);
-    this.#mail.listen(stream, {
-      item: (question) => {
-        const [number, from, value] = question as [number, string, string | Buffer];
-        void reply(() => handler(value, from), number);
+    const stream = nextCallId();
+    native.serve(this.#id, name, isRaw, stream);
+    this.#dispatcher.listen(stream, {
+      item: (request) => {
+        const [requestId, from, value] = request as [number, string, string | Buffer];
+        void sendReply(() => handler(value, from), requestId);
       },
       end: () => undefined,
     });
-    await this.#mail.answer(stream);
+    await this.#dispatcher.waitFor(stream);
     return {
       end: () => {
-        this.#mail.forget(stream);
+        this.#dispatcher.remove(stream);
         native.endStream(stream);
       },
     };
   }
 
-  /** Sends a request to a node and resolves with its reply. `within` is the timeout in milliseconds (default 5,000). */
-  async ask(node: string, name: string, value: unknown = null, within = WITHIN): Promise<unknown> {
-    const call = nextAddress();
-    native.ask(this.#number, node, name, JSON.stringify(value), within, call);
-    return JSON.parse((await this.#mail.answer(call)) as string);
+  /** Sends a request to a node and resolves with its reply. `timeout` is in milliseconds (default 5,000). */
+  async ask(node: string, name: string, value: unknown = null, timeout = DEFAULT_TIMEOUT_MS): Promise<unknown> {
+    const call = nextCallId();
+    native.ask(this.#id, node, name, JSON.stringify(value), timeout, call);
+    return JSON.parse((await this.#dispatcher.waitFor(call)) as string);
   }
 
   /** Sends a request to all nodes that serve `name`. Resolves with a `reply` or an `error` for each, by node name. */
-  async askAll(name: string, value: unknown = null, within = WITHIN): Promise<Record<string, Told>> {
-    const call = nextAddress();
-    native.askAll(this.#number, name, JSON.stringify(value), within, call);
-    const told = (await this.#mail.answer(call)) as (string | null)[];
-    const all = Object.create(null) as Record<string, Told>;
-    for (let at = 0; at < told.length; at += 3) {
-      const [node, reply, error] = told.slice(at, at + 3) as [string, string, string | null];
-      all[node] = error === null ? { reply: JSON.parse(reply) as unknown } : { error };
+  async askAll(name: string, value: unknown = null, timeout = DEFAULT_TIMEOUT_MS): Promise<Record<string, Told>> {
+    const call = nextCallId();
+    native.askAll(this.#id, name, JSON.stringify(value), timeout, call);
+    const results = (await this.#dispatcher.waitFor(call)) as (string | null)[];
+    const byNode = Object.create(null) as Record<string, Told>;
+    for (let index = 0; index < results.length; index += 3) {
+      const [node, reply, error] = results.slice(index, index + 3) as [string, string, string | null];
+      byNode[node] = error === null ? { reply: JSON.parse(reply) as unknown } : { error };
     }
-    return all;
+    return byNode;
   }
 
   /**
    * Resolves once `nodes` nodes have persisted everything that this node holds now. A count of 1 means this node, if it
-   * has a `dataDir`. Rejects with `NOTSAVED` on failure, after at most `within` milliseconds (default 5,000).
+   * has a `dataDir`. Rejects with `NOTSAVED` on failure, after at most `timeout` milliseconds (default 5,000).
    */
-  async save(nodes = 1, within = WITHIN): Promise<void> {
-    if (!Number.isInteger(nodes) || nodes < 1) throw failure("BADOPTION", `save takes a number of nodes, 1 or more, not ${String(nodes)}`);
-    const call = nextAddress();
-    native.save(this.#number, nodes, within, call);
-    await this.#mail.answer(call);
+  async save(nodes = 1, timeout = DEFAULT_TIMEOUT_MS): Promise<void> {
+    if (!Number.isInteger(nodes) || nodes < 1) throw createError("BADOPTION", `the number of nodes to save on must be a positive integer, not ${String(nodes)}`);
+    const call = nextCallId();
+    native.save(this.#id, nodes, timeout, call);
+    await this.#dispatcher.waitFor(call);
   }
 
   /**
@@ -210,25 +211,25 @@ export class Node extends EventEmitter<NodeEvents> {
   }
 
   async #leave(): Promise<string> {
-    const call = nextAddress();
-    this.#mail.forget(0);
-    native.leave(this.#number, call);
-    const report = (await this.#mail.answer(call)) as string;
+    const call = nextCallId();
+    this.#dispatcher.remove(0);
+    native.leave(this.#id, call);
+    const report = (await this.#dispatcher.waitFor(call)) as string;
     this.#end("");
     return report;
   }
 
   /** Stops the node immediately, as if it had crashed. */
   kill(): void {
-    native.kill(this.#number);
+    native.kill(this.#id);
     this.#end("killed");
   }
 
-  #end(how: string): void {
-    this.#leaving ??= Promise.resolve(how);
-    this.#mail.forget(0);
-    this.#mail.close();
-    native.kill(this.#number);
+  #end(report: string): void {
+    this.#leaving ??= Promise.resolve(report);
+    this.#dispatcher.remove(0);
+    this.#dispatcher.close();
+    native.kill(this.#id);
     this.emit("end");
     this.removeAllListeners();
   }
@@ -237,15 +238,15 @@ export class Node extends EventEmitter<NodeEvents> {
 /** Options for starting a new node, or a node that the application has already started. */
 export type NodeSource = NodeOptions | Node | Promise<Node>;
 
-/** Resolves a source to a node. If `isOurs` is true, the node was started here and the caller must shut it down. */
-export function nodeOf(source: NodeSource): { node: Promise<Node>; isOurs: boolean } {
+/** Resolves a source to a node. If `ownsNode` is true, the node was started here and the caller must shut it down. */
+export function resolveNode(source: NodeSource): { node: Promise<Node>; ownsNode: boolean } {
   // Avoid `instanceof`: test runners reload this file for each test, and have their own `Promise`.
   const given = source as Partial<Node & Promise<Node>> | null;
-  if (given?.leave ?? given?.then) return { node: Promise.resolve(source as Node | Promise<Node>).then(checked), isOurs: false };
-  return { node: Node.start(source as NodeOptions), isOurs: true };
+  if (given?.leave ?? given?.then) return { node: Promise.resolve(source as Node | Promise<Node>).then(checkSameModule), ownsNode: false };
+  return { node: Node.start(source as NodeOptions), ownsNode: true };
 }
 
-function checked(node: Node): Node {
-  if (node.place === place) return node;
-  throw failure("BADOPTION", `this node was started by another copy of the package headcount than the one at ${place}; install the package once, for all that use the node`);
+function checkSameModule(node: Node): Node {
+  if (node.modulePath === modulePath) return node;
+  throw createError("BADOPTION", `this node was started by a different installation of headcount than ${modulePath}; install the package only once, for example with \`npm dedupe\``);
 }

@@ -1,5 +1,5 @@
 // Node options, and their conversion to the settings file format.
-import { failure, type HeadcountError } from "./mail.js";
+import { type HeadcountError, createError } from "./errors.js";
 
 /** A duration with its unit, such as `"200ms"`, `"10s"` or `"10m"`. */
 export type Time = `${number}${"ms" | "s" | "m" | "h"}`;
@@ -83,7 +83,7 @@ export interface NodeOptions {
 }
 
 const toSnake = (name: string): string => name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
-const toCamel = (words: string): string => words.replace(/\b[a-z]+(?:_[a-z]+)+\b/g, (name) => name.replace(/_([a-z])/g, (_, letter: string) => letter.toUpperCase()));
+const toCamel = (text: string): string => text.replace(/\b[a-z]+(?:_[a-z]+)+\b/g, (name) => name.replace(/_([a-z])/g, (_, letter: string) => letter.toUpperCase()));
 
 /** Converts options to TOML. Strings, numbers and arrays have the same syntax in JSON and TOML. */
 export function toToml(options: object, table = ""): string {
@@ -92,7 +92,7 @@ export function toToml(options: object, table = ""): string {
     .map(([name, value]) => {
       const key = `${table}${JSON.stringify(toSnake(name))}`;
       if (value === null || typeof value === "function" || typeof value === "symbol") {
-        throw failure("BADOPTION", `the option \`${name}\` is ${value === null ? "null" : `a ${typeof value}`}; leave it out instead`);
+        throw createError("BADOPTION", `the option \`${name}\` is ${value === null ? "null" : `a ${typeof value}`}; omit it to use the default`);
       }
       const isTable = typeof value === "object" && !Array.isArray(value);
       return isTable ? toToml(value as object, `${key}.`) : `${key} = ${JSON.stringify(value)}`;
@@ -101,7 +101,7 @@ export function toToml(options: object, table = ""): string {
 }
 
 /** Rewrites a settings file error so that it refers to the JavaScript option names. Only its wording changes. */
-export function inOptions(error: HeadcountError): HeadcountError {
+export function toOptionError(error: HeadcountError): HeadcountError {
   const text = error.message.replace(/^options, line \d+: /, "").replace(/^setting /, "the option ").replace(/\bsetting(?= `)/, "option");
-  return failure(error.code, toCamel(text));
+  return createError(error.code, toCamel(text));
 }

@@ -1,5 +1,5 @@
 // Locates the binaries for this platform.
-import "./outside.js";
+import "./bundle-check.js";
 
 import { existsSync, readFileSync } from "node:fs";
 import path from "node:path";
@@ -8,12 +8,12 @@ import path from "node:path";
  * Lists the libraries loaded into this process. Node's diagnostic report does too, but it first resolves the host names
  * of all open connections.
  */
-const LOADED = "/proc/self/maps";
+const MEMORY_MAPS = "/proc/self/maps";
 
-const isMusl = (): boolean => process.platform === "linux" && existsSync(LOADED) && readFileSync(LOADED, "latin1").includes("/ld-musl-");
+const isMusl = (): boolean => process.platform === "linux" && existsSync(MEMORY_MAPS) && readFileSync(MEMORY_MAPS, "latin1").includes("/ld-musl-");
 
 /** The file name of the CLI. */
-export const PROGRAM = process.platform === "win32" ? "headcount.exe" : "headcount";
+export const CLI_FILE_NAME = process.platform === "win32" ? "headcount.exe" : "headcount";
 
 /** Returns the platform as Node names it, with a suffix if the C library is musl. */
 export function platform(): string {
@@ -21,10 +21,10 @@ export function platform(): string {
 }
 
 /** Returns the path of a binary for this platform. Throws if the package does not include it. */
-export function built(name: string): string {
-  const place = path.join(__dirname, "..", "native", platform(), name);
-  if (existsSync(place)) return place;
+export function binaryPath(name: string): string {
+  const file = path.join(__dirname, "..", "native", platform(), name);
+  if (existsSync(file)) return file;
   throw new Error(
-    `this package of headcount was not built for ${platform()}. Where there is a Rust toolchain, run runtime/node/build (on Windows, node runtime/node/build.mjs) in a checkout of headcount, and install the archive that it makes`,
+    `this headcount package has no binaries for ${platform()}; on that platform, with a Rust toolchain, run \`node runtime/node/build.mjs\` in a headcount checkout and install the resulting tarball`,
   );
 }

@@ -1,6 +1,7 @@
 // A node's data and pub/sub API. Methods are named after the Redis commands.
-import { type HeadcountError, type Mail, callUser, failure, nextAddress } from "./mail.js";
-import { type Data, type Piece, commonest, native } from "./native.js";
+import { type Dispatcher, invokeCallback, nextCallId } from "./dispatcher.js";
+import { type HeadcountError, createError } from "./errors.js";
+import { type Data, type NativeValue, fastPaths, native } from "./native.js";
 
 export type { Data } from "./native.js";
 
@@ -52,41 +53,41 @@ export interface Others {
 /** A handle to a node's data and topics. Promises reject with an error whose `code` identifies the cause. */
 export class Presence<Value extends string | Buffer = string> {
   readonly #handle: number;
-  readonly #mail: Mail;
+  readonly #dispatcher: Dispatcher;
   /** Whether commands complete synchronously and return strings, so that the fast paths can be used. */
-  readonly #isPlain: boolean;
+  readonly #useFastPaths: boolean;
   #owned?: Presence<Value>;
   #homed?: Presence<Value>;
   #raw?: Presence<Buffer>;
 
   /** @internal */
-  constructor(handle: number, mail: Mail, isPlain = true) {
+  constructor(handle: number, dispatcher: Dispatcher, useFastPaths = true) {
     this.#handle = handle;
-    this.#mail = mail;
-    this.#isPlain = isPlain;
+    this.#dispatcher = dispatcher;
+    this.#useFastPaths = useFastPaths;
   }
 
-  #run(...words: Data[]): Promise<Piece> | Piece {
-    const call = nextAddress();
-    const answer = native.run(this.#handle, words, call);
-    return answer === undefined ? this.#mail.answer(call) : answer;
+  #run(...args: Data[]): Promise<NativeValue> | NativeValue {
+    const call = nextCallId();
+    const result = native.run(this.#handle, args, call);
+    return result === undefined ? this.#dispatcher.waitFor(call) : result;
   }
 
-  async #count(by: bigint, ...words: Data[]): Promise<bigint> {
-    if (typeof by !== "bigint") throw failure("InvalidArg", `this is counted by a BigInt, such as 5n, and not by a ${typeof by}`);
-    const call = nextAddress();
-    const sum = native.count(this.#handle, [...words, String(by)], call);
-    return BigInt((sum ?? (await this.#mail.answer(call))) as string);
+  async #incrementBigInt(by: bigint, ...args: Data[]): Promise<bigint> {
+    if (typeof by !== "bigint") throw createError("InvalidArg", `the increment must be a BigInt, such as 5n, but its type is ${typeof by}`);
+    const call = nextCallId();
+    const sum = native.count(this.#handle, [...args, String(by)], call);
+    return BigInt((sum ?? (await this.#dispatcher.waitFor(call))) as string);
   }
 
   /** Returns a handle that writes ephemeral entries, which are removed when this node leaves or crashes. */
   owned(): Presence<Value> {
-    return (this.#owned ??= new Presence(native.derive(this.#handle, "owned"), this.#mail, this.#isPlain));
+    return (this.#owned ??= new Presence(native.derive(this.#handle, "owned"), this.#dispatcher, this.#useFastPaths));
   }
 
   /** Returns a handle that writes ephemeral entries, which are removed when `end` is called or this node stops. */
   session(): Presence<Value> & Ending {
-    return new SessionPresence<Value>(native.derive(this.#handle, "session"), this.#mail, this.#isPlain);
+    return new SessionPresence<Value>(native.derive(this.#handle, "session"), this.#dispatcher, this.#useFastPaths);
   }
 
   /**
@@ -94,12 +95,12 @@ export class Presence<Value extends string | Buffer = string> {
    * cluster sees the result of all earlier ones.
    */
   homed(): Presence<Value> {
-    return (this.#homed ??= new Presence(native.derive(this.#handle, "homed"), this.#mail, false));
+    return (this.#homed ??= new Presence(native.derive(this.#handle, "homed"), this.#dispatcher, false));
   }
 
   /** Returns a handle that reads values as `Buffer`s instead of strings. */
   raw(): Presence<Buffer> {
-    return (this.#raw ??= new Presence<Buffer>(native.derive(this.#handle, "raw"), this.#mail, false));
+    return (this.#raw ??= new Presence<Buffer>(native.derive(this.#handle, "raw"), this.#dispatcher, false));
   }
 
   /**
@@ -108,15 +109,15 @@ export class Presence<Value extends string | Buffer = string> {
    */
   acknowledged(nodes: number | "majority" | "all", milliseconds: number): Presence<Value> {
     const count = nodes === "all" ? 0 : nodes === "majority" ? -1 : nodes;
-    return new Presence(native.acknowledged(this.#handle, count, milliseconds), this.#mail, false);
+    return new Presence(native.acknowledged(this.#handle, count, milliseconds), this.#dispatcher, false);
   }
 
   async get(key: Data): Promise<Value | null> {
-    return (this.#isPlain ? commonest.get(this.#handle, key) : await this.#run("GET", key)) as Value | null;
+    return (this.#useFastPaths ? fastPaths.get(this.#handle, key) : await this.#run("GET", key)) as Value | null;
   }
 
   async set(key: Data, value: Data): Promise<void> {
-    if (this.#isPlain) commonest.set(this.#handle, key, value);
+    if (this.#useFastPaths) fastPaths.set(this.#handle, key, value);
     else await this.#run("SET", key, value);
   }
 
@@ -137,9 +138,9 @@ export class Presence<Value extends string | Buffer = string> {
    * Atomically sets a key to `next` if it holds `expected`, where `null` means no value. Resolves with `true` if so.
    */
   async compareAndSet(key: Data, expected: Data | null, next: Data | null): Promise<boolean> {
-    const call = nextAddress();
-    const answer = native.compareAndSet(this.#handle, key, expected, next, call);
-    return (answer === undefined ? await this.#mail.answer(call) : answer) === 1;
+    const call = nextCallId();
+    const result = native.compareAndSet(this.#handle, key, expected, next, call);
+    return (result === undefined ? await this.#dispatcher.waitFor(call) : result) === 1;
   }
 
   async exists(...keys: Data[]): Promise<number> {
@@ -164,25 +165,25 @@ export class Presence<Value extends string | Buffer = string> {
   }
 
   async incr(key: Data): Promise<number> {
-    return this.count(key, 1);
+    return this.increment(key, 1);
   }
 
   async decr(key: Data): Promise<number> {
-    return this.count(key, -1);
+    return this.increment(key, -1);
   }
 
   async incrby(key: Data, by: number): Promise<number> {
-    return this.count(key, by);
+    return this.increment(key, by);
   }
 
   /** Like `incrby`, for values beyond 2^53, up to 64 bits. `by` is a BigInt such as `5n`. */
   async incrbyBigInt(key: Data, by: bigint): Promise<bigint> {
-    return this.#count(by, "INCRBY", key);
+    return this.#incrementBigInt(by, "INCRBY", key);
   }
 
   async sadd(key: Data, ...members: Data[]): Promise<number> {
     const [member] = members;
-    if (this.#isPlain && members.length === 1 && member !== undefined) return commonest.sadd(this.#handle, key, member);
+    if (this.#useFastPaths && members.length === 1 && member !== undefined) return fastPaths.sadd(this.#handle, key, member);
     return (await this.#run("SADD", key, ...members)) as number;
   }
 
@@ -195,7 +196,7 @@ export class Presence<Value extends string | Buffer = string> {
   }
 
   async sismember(key: Data, member: Data): Promise<boolean> {
-    return this.#isPlain ? commonest.sismember(this.#handle, key, member) : (await this.#run("SISMEMBER", key, member)) === 1;
+    return this.#useFastPaths ? fastPaths.sismember(this.#handle, key, member) : (await this.#run("SISMEMBER", key, member)) === 1;
   }
 
   async scard(key: Data): Promise<number> {
@@ -208,11 +209,11 @@ export class Presence<Value extends string | Buffer = string> {
 
   /** Sets a hash field. Resolves with `true` if the field is new. */
   async hset(key: Data, field: Data, value: Data): Promise<boolean> {
-    return this.#isPlain ? commonest.hset(this.#handle, key, field, value) : (await this.#run("HSET", key, field, value)) === 1;
+    return this.#useFastPaths ? fastPaths.hset(this.#handle, key, field, value) : (await this.#run("HSET", key, field, value)) === 1;
   }
 
   async hget(key: Data, field: Data): Promise<Value | null> {
-    return (this.#isPlain ? commonest.hget(this.#handle, key, field) : await this.#run("HGET", key, field)) as Value | null;
+    return (this.#useFastPaths ? fastPaths.hget(this.#handle, key, field) : await this.#run("HGET", key, field)) as Value | null;
   }
 
   /** Resolves with all fields of a hash. Field names are strings, even on a `raw()` handle. */
@@ -220,7 +221,7 @@ export class Presence<Value extends string | Buffer = string> {
     const pairs = (await this.#run("HGETALL", key)) as Value[];
     // Field names are user input, so `__proto__` must be an ordinary field.
     const fields = Object.create(null) as Record<string, Value>;
-    for (let at = 0; at < pairs.length; at += 2) fields[String(pairs[at])] = pairs[at + 1] as Value;
+    for (let index = 0; index < pairs.length; index += 2) fields[String(pairs[index])] = pairs[index + 1] as Value;
     return fields;
   }
 
@@ -237,22 +238,22 @@ export class Presence<Value extends string | Buffer = string> {
   }
 
   async hincrby(key: Data, field: Data, by: number): Promise<number> {
-    return this.countField(key, field, by);
+    return this.incrementField(key, field, by);
   }
 
   /** @internal Like `incrby`, but avoids a promise when the result is available synchronously. */
-  count(key: Data, by: number): number | Promise<number> {
+  increment(key: Data, by: number): number | Promise<number> {
     if (!Number.isSafeInteger(by)) return this.#run("INCRBY", key, by) as number | Promise<number>;
-    if (this.#isPlain) return commonest.incrby(this.#handle, key, by);
-    const call = nextAddress();
-    return commonest.countKey(this.#handle, key, by, call) ?? (this.#mail.answer(call) as Promise<number>);
+    if (this.#useFastPaths) return fastPaths.incrby(this.#handle, key, by);
+    const call = nextCallId();
+    return fastPaths.countKey(this.#handle, key, by, call) ?? (this.#dispatcher.waitFor(call) as Promise<number>);
   }
 
-  /** @internal Like `count`, for `hincrby`. */
-  countField(key: Data, field: Data, by: number): number | Promise<number> {
+  /** @internal Like `increment`, for `hincrby`. */
+  incrementField(key: Data, field: Data, by: number): number | Promise<number> {
     if (!Number.isSafeInteger(by)) return this.#run("HINCRBY", key, field, by) as number | Promise<number>;
-    const call = nextAddress();
-    return commonest.countField(this.#handle, key, field, by, call) ?? (this.#mail.answer(call) as Promise<number>);
+    const call = nextCallId();
+    return fastPaths.countField(this.#handle, key, field, by, call) ?? (this.#dispatcher.waitFor(call) as Promise<number>);
   }
 
   /** @internal */
@@ -267,7 +268,7 @@ export class Presence<Value extends string | Buffer = string> {
 
   /** Like [`incrbyBigInt`](Presence.incrbyBigInt), for a hash field. */
   async hincrbyBigInt(key: Data, field: Data, by: bigint): Promise<bigint> {
-    return this.#count(by, "HINCRBY", key, field);
+    return this.#incrementBigInt(by, "HINCRBY", key, field);
   }
 
   async rpush(key: Data, ...values: Data[]): Promise<number> {
@@ -309,7 +310,7 @@ export class Presence<Value extends string | Buffer = string> {
 
   /** Publishes a message. Resolves with the number of subscribers that it was sent to. */
   async publish(topic: Data, message: Data): Promise<number> {
-    return this.#isPlain ? commonest.publish(this.#handle, topic, message) : ((await this.#run("PUBLISH", topic, message)) as number);
+    return this.#useFastPaths ? fastPaths.publish(this.#handle, topic, message) : ((await this.#run("PUBLISH", topic, message)) as number);
   }
 
   /** Lists the topics that have a subscriber anywhere in the cluster. */
@@ -318,60 +319,60 @@ export class Presence<Value extends string | Buffer = string> {
   }
 
   /** Subscribes to a topic. Resolves once every live node knows about the subscription. */
-  async subscribe(topic: Data, hear: (message: Value) => void, others: Others = {}): Promise<Ending> {
-    return this.#stream((stream) => native.subscribe(this.#handle, topic, false, stream), others, (item) => {
-      if (typeof item === "number") others.gap?.(item < 0 ? undefined : item);
-      else hear(item as Value);
+  async subscribe(topic: Data, listener: (message: Value) => void, callbacks: Others = {}): Promise<Ending> {
+    return this.#openStream((stream) => native.subscribe(this.#handle, topic, false, stream), callbacks, (item) => {
+      if (typeof item === "number") callbacks.gap?.(item < 0 ? undefined : item);
+      else listener(item as Value);
     });
   }
 
   /** Subscribes to all topics that match a pattern such as `room:*`. */
-  async psubscribe(pattern: Data, hear: (message: Value, topic: string) => void, others: Others = {}): Promise<Ending> {
-    return this.#stream((stream) => native.subscribe(this.#handle, pattern, true, stream), others, (item) => {
-      if (typeof item === "number") others.gap?.(item < 0 ? undefined : item);
-      else hear(...(item as [Value, string]));
+  async psubscribe(pattern: Data, listener: (message: Value, topic: string) => void, callbacks: Others = {}): Promise<Ending> {
+    return this.#openStream((stream) => native.subscribe(this.#handle, pattern, true, stream), callbacks, (item) => {
+      if (typeof item === "number") callbacks.gap?.(item < 0 ? undefined : item);
+      else listener(...(item as [Value, string]));
     });
   }
 
-  /** Calls `hear` for each change to a key or, with `{ prefix: true }`, to any key with that prefix. */
-  async watch(key: Data, hear: (change: Change) => void, others: Others & { prefix?: boolean } = {}): Promise<Ending> {
-    return this.#stream((stream) => native.watch(this.#handle, key, others.prefix ?? false, stream), others, (item) => {
+  /** Calls `listener` for each change to a key or, with `{ prefix: true }`, to any key with that prefix. */
+  async watch(key: Data, listener: (change: Change) => void, callbacks: Others & { prefix?: boolean } = {}): Promise<Ending> {
+    return this.#openStream((stream) => native.watch(this.#handle, key, callbacks.prefix ?? false, stream), callbacks, (item) => {
       const change = JSON.parse(item as string) as Change | { missed: number | null };
-      if ("missed" in change) others.gap?.(change.missed ?? undefined);
-      else hear(change);
+      if ("missed" in change) callbacks.gap?.(change.missed ?? undefined);
+      else listener(change);
     });
   }
 
   /** Tracks `key` as present in a topic until `end` is called on the result or the node stops. */
   async track(topic: Data, key: Data, meta: Data = ""): Promise<Ending> {
-    return this.#stream((stream) => native.track(this.#handle, topic, key, meta, stream), {}, () => {});
+    return this.#openStream((stream) => native.track(this.#handle, topic, key, meta, stream), {}, () => {});
   }
 
   /** Lists the sessions that are present in a topic. */
   async presences(topic: Data): Promise<Sessions> {
-    const call = nextAddress();
+    const call = nextCallId();
     native.presences(this.#handle, topic, call);
-    return JSON.parse((await this.#mail.answer(call)) as string) as Sessions;
+    return JSON.parse((await this.#dispatcher.waitFor(call)) as string) as Sessions;
   }
 
-  /** Calls `hear` with the joins and leaves in a topic, starting with the sessions that are already present. */
-  async watchPresences(topic: Data, hear: (diff: PresenceDiff) => void, others: Pick<Others, "end"> = {}): Promise<Ending> {
-    return this.#stream((stream) => native.watchPresences(this.#handle, topic, stream), others, (item) => hear(JSON.parse(item as string) as PresenceDiff));
+  /** Calls `listener` with the joins and leaves in a topic, starting with the sessions that are already present. */
+  async watchPresences(topic: Data, listener: (diff: PresenceDiff) => void, callbacks: Pick<Others, "end"> = {}): Promise<Ending> {
+    return this.#openStream((stream) => native.watchPresences(this.#handle, topic, stream), callbacks, (item) => listener(JSON.parse(item as string) as PresenceDiff));
   }
 
-  async #stream(begin: (stream: number) => void, others: Others, item: (item: Piece) => void): Promise<Ending> {
-    const stream = nextAddress();
-    begin(stream);
-    this.#mail.listen(stream, { item: (piece) => callUser(() => item(piece)), end: (error) => others.end?.(error) });
+  async #openStream(start: (stream: number) => void, callbacks: Others, item: (item: NativeValue) => void): Promise<Ending> {
+    const stream = nextCallId();
+    start(stream);
+    this.#dispatcher.listen(stream, { item: (value) => invokeCallback(() => item(value)), end: (error) => callbacks.end?.(error) });
     try {
-      await this.#mail.answer(stream);
+      await this.#dispatcher.waitFor(stream);
     } catch (error) {
-      this.#mail.forget(stream);
+      this.#dispatcher.remove(stream);
       throw error;
     }
     return {
       end: () => {
-        this.#mail.forget(stream);
+        this.#dispatcher.remove(stream);
         native.endStream(stream);
       },
     };

@@ -1,6 +1,6 @@
 // Cluster-wide rooms of sockets, for servers with their own protocol.
-import { type Mail, callUser, nextAddress } from "./mail.js";
-import { type Data, type Piece, native } from "./native.js";
+import { type Dispatcher, invokeCallback, nextCallId } from "./dispatcher.js";
+import { type Data, type NativeValue, native } from "./native.js";
 
 /** A client that is connected to any node. */
 export interface SocketInfo {
@@ -25,44 +25,44 @@ export type Room = string | number;
 /** A client that is connected to this node. */
 export class RoomSocket {
   readonly id: string;
-  readonly #number: number;
-  readonly #mail: Mail;
+  readonly #handle: number;
+  readonly #dispatcher: Dispatcher;
 
   /** @internal */
-  constructor(id: string, number: number, mail: Mail) {
+  constructor(id: string, handle: number, dispatcher: Dispatcher) {
     this.id = id;
-    this.#number = number;
-    this.#mail = mail;
+    this.#handle = handle;
+    this.#dispatcher = dispatcher;
   }
 
   join(...rooms: Room[]): void {
-    native.joinRooms(this.#number, rooms.map(String));
+    native.joinRooms(this.#handle, rooms.map(String));
   }
 
   leave(...rooms: Room[]): void {
-    native.leaveRooms(this.#number, rooms.map(String));
+    native.leaveRooms(this.#handle, rooms.map(String));
   }
 
   /** Disconnects the socket and removes it from all its rooms, on all nodes. */
   disconnect(): void {
-    this.#mail.forget(this.#number);
-    native.disconnectSocket(this.#number);
+    this.#dispatcher.remove(this.#handle);
+    native.disconnectSocket(this.#handle);
   }
 }
 
 /** A selection of sockets, on any nodes. */
 export class Chosen {
   /** @internal */
-  protected readonly number: number;
+  protected readonly handle: number;
   /** @internal */
-  protected readonly mail: Mail;
+  protected readonly dispatcher: Dispatcher;
   readonly #to: string[];
   readonly #except: string[];
 
   /** @internal */
-  constructor(number: number, mail: Mail, to: string[] = [], except: string[] = []) {
-    this.number = number;
-    this.mail = mail;
+  constructor(handle: number, dispatcher: Dispatcher, to: string[] = [], except: string[] = []) {
+    this.handle = handle;
+    this.dispatcher = dispatcher;
     this.#to = to;
     this.#except = except;
   }
@@ -71,55 +71,55 @@ export class Chosen {
    * Selects the sockets in these rooms or in previously selected ones. Each socket is also in a room named by its id.
    */
   to(...rooms: Room[]): Chosen {
-    return new Chosen(this.number, this.mail, [...this.#to, ...rooms.map(String)], this.#except);
+    return new Chosen(this.handle, this.dispatcher, [...this.#to, ...rooms.map(String)], this.#except);
   }
 
   /** Excludes the sockets that are in any of these rooms. */
   except(...rooms: Room[]): Chosen {
-    return new Chosen(this.number, this.mail, this.#to, [...this.#except, ...rooms.map(String)]);
+    return new Chosen(this.handle, this.dispatcher, this.#to, [...this.#except, ...rooms.map(String)]);
   }
 
   async broadcast(packet: Data): Promise<void> {
-    await this.#order("broadcast", [packet]);
+    await this.#execute("broadcast", [packet]);
   }
 
   /** Adds the selected sockets to these rooms. Resolves once they have joined on every node. */
   async join(...rooms: Room[]): Promise<void> {
-    await this.#order("join", rooms);
+    await this.#execute("join", rooms);
   }
 
   async leave(...rooms: Room[]): Promise<void> {
-    await this.#order("leave", rooms);
+    await this.#execute("leave", rooms);
   }
 
   async disconnect(): Promise<void> {
-    await this.#order("disconnect", []);
+    await this.#execute("disconnect", []);
   }
 
   async sockets(): Promise<SocketInfo[]> {
-    return JSON.parse((await this.#order("fetch", [])) as string) as SocketInfo[];
+    return JSON.parse((await this.#execute("fetch", [])) as string) as SocketInfo[];
   }
 
-  #order(order: string, args: Data[]): Promise<Piece> {
-    const call = nextAddress();
-    native.orderIn(this.number, this.#to, this.#except, order, args, call);
-    return this.mail.answer(call);
+  #execute(operation: string, args: Data[]): Promise<NativeValue> {
+    const call = nextCallId();
+    native.orderIn(this.handle, this.#to, this.#except, operation, args, call);
+    return this.dispatcher.waitFor(call);
   }
 }
 
 /** A namespace of rooms. Used as a selection, it selects all of its sockets. */
 export class Rooms extends Chosen {
   /** Registers a client with this node. Each connection needs a unique id. */
-  connect(id: string, hears: Hears, data: Data = ""): RoomSocket {
-    const socket = nextAddress();
-    native.connectSocket(this.number, id, data, socket);
-    this.mail.listen(socket, {
+  connect(id: string, callbacks: Hears, data: Data = ""): RoomSocket {
+    const socket = nextCallId();
+    native.connectSocket(this.handle, id, data, socket);
+    this.dispatcher.listen(socket, {
       item: (packet) => {
         // An array reports a change of rooms, which can be queried instead.
-        if (!Array.isArray(packet)) callUser(() => hears.packet(String(packet)));
+        if (!Array.isArray(packet)) invokeCallback(() => callbacks.packet(String(packet)));
       },
-      end: () => hears.end?.(),
+      end: () => callbacks.end?.(),
     });
-    return new RoomSocket(id, socket, this.mail);
+    return new RoomSocket(id, socket, this.dispatcher);
   }
 }

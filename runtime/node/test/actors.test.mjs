@@ -1,4 +1,4 @@
-// JavaScript plays in the matches of `examples/arena`, which a process in Rust hosts.
+// Calls from JavaScript to the matches of `examples/arena`, which a Rust process hosts.
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -8,13 +8,13 @@ import { fileURLToPath } from "node:url";
 
 import { Node } from "headcount";
 
-import { free } from "./ports.mjs";
+import { freePorts } from "./ports.mjs";
 
 let host, node, duels;
 
 before(async () => {
   node = await Node.start({ cluster: "arena", listen: "127.0.0.1:0" });
-  const [port] = await free(1);
+  const [port] = await freePorts(1);
   const arena = fileURLToPath(new URL("../../../debug/examples/arena", import.meta.url));
   host = spawn(arena, ["--port", port, "--listen", "127.0.0.1:0", "--seeds", node.me().address], { stdio: ["ignore", "pipe", "ignore"] });
   await once(host.stdout, "data");
@@ -33,11 +33,11 @@ async function until(isSo) {
   }
 }
 
-test("two players join, steer and leave, and a follower hears it to the end", async () => {
-  const [heard, followed] = [[], []];
-  const ann = await duels.pool("friendly", 2).join("ann", { event: (court) => heard.push([ann.id, court.sides[0].player]) });
-  await until(() => heard.length > 0);
-  assert.deepEqual(heard[0], [ann.id, "ann"]);
+test("two players join, steer and leave, and a follower receives events until the end", async () => {
+  const [received, followed] = [[], []];
+  const ann = await duels.pool("friendly", 2).join("ann", { event: (court) => received.push([ann.id, court.sides[0].player]) });
+  await until(() => received.length > 0);
+  assert.deepEqual(received[0], [ann.id, "ann"]);
   assert.deepEqual(duels.list("friendly"), [{ id: ann.id, node: node.members()[1].name, free: 1 }]);
   await duels.get(ann.id).follow({ event: (court) => followed.push(court), end: (error) => followed.push(error ?? "end") });
   assert.equal(await ann.ask("steer", { player: "ann", to: 7 }), 1);
@@ -53,7 +53,7 @@ test("two players join, steer and leave, and a follower hears it to the end", as
   await until(() => !ann.tell("steer", { player: "ann", to: 0 }));
 });
 
-test("a queue groups the players who still wait", async () => {
+test("a queue matches only the players who are still waiting", async () => {
   const pool = duels.pool("rated", 2).widening(10, 0);
   await pool.queue(["one", "party"], 0);
   await assert.rejects(pool.queue("eve", 1500, { signal: globalThis.AbortSignal.timeout(200) }), { name: "TimeoutError" });
@@ -61,7 +61,7 @@ test("a queue groups the players who still wait", async () => {
   assert.deepEqual([ann, ann.players], [bob, ["ann", "bob"]]);
 });
 
-test("each mistake has a code, and says what to correct", async () => {
+test("each invalid call fails with a code and a helpful message", async () => {
   const actor = await duels.create("mine");
   await assert.rejects(actor.ask("fly"), { code: "ERR", message: /only \["steer"\]/ });
   await assert.rejects(actor.ask("steer", { player: "ann" }), { code: "ERR", message: /missing field `to`/ });

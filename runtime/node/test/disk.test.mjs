@@ -7,7 +7,7 @@ import { test } from "node:test";
 
 import { Node } from "headcount";
 
-test("what a node has saved is there after its crash", async (context) => {
+test("saved data survives a crash", async (context) => {
   const dataDir = mkdtempSync(join(tmpdir(), "headcount-"));
   context.after(() => rmSync(dataDir, { recursive: true }));
   for (const score of [5, 10]) {

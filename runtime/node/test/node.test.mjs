@@ -1,4 +1,4 @@
-// Nodes inside this process: data, topics, sessions, and what goes wrong.
+// Embedded nodes: data, pub/sub, sessions and errors.
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { after, before, test } from "node:test";
@@ -23,7 +23,7 @@ async function until(holds) {
 
 const code = (expected) => (error) => error.code === expected && error instanceof Error;
 
-test("what one node writes another reads", async () => {
+test("writes on one node are readable on another", async () => {
   const [here, there] = [a.presence, b.presence];
   assert.equal(await here.hset("room", "players", 5), true);
   assert.equal(await here.hset("room", "players", "7"), false);
@@ -42,7 +42,7 @@ test("what one node writes another reads", async () => {
   assert.equal(await there.brpop("queue", 0.05), null);
 });
 
-test("bytes come back as they were", async () => {
+test("binary and string values round-trip unchanged", async () => {
   const bytes = Buffer.from([0, 255, 254, 10]);
   await a.presence.set("bytes", bytes);
   assert.deepEqual(await a.presence.raw().get("bytes"), bytes);
@@ -53,7 +53,7 @@ test("bytes come back as they were", async () => {
   }
 });
 
-test("answers that are given once are given once", async () => {
+test("atomic commands return unique results across nodes", async () => {
   const sums = await Promise.all([a, b, a, b].map(({ presence }) => presence.homed().incr("ticket")));
   assert.deepEqual(sums.sort(), [1, 2, 3, 4]);
   const won = await Promise.all([a, b].map(({ presence }) => presence.setNx("seat", "taken", 60)));
@@ -62,21 +62,21 @@ test("answers that are given once are given once", async () => {
   assert.equal(await a.presence.compareAndSet("seat", "taken", "mine"), false);
 });
 
-test("messages come in order, also by pattern, until they are not wanted", async () => {
-  const [heard, matched] = [[], []];
-  const chat = await b.presence.subscribe("chat:1", (message) => heard.push(message));
+test("topic and pattern subscribers receive messages in order until they unsubscribe", async () => {
+  const [received, matched] = [[], []];
+  const chat = await b.presence.subscribe("chat:1", (message) => received.push(message));
   const all = await b.presence.psubscribe("chat:*", (message, topic) => matched.push([topic, message]));
   for (let n = 0; n < 1000; n++) await a.presence.publish("chat:1", n);
-  await until(() => heard.length === 1000 && matched.length === 1000);
-  assert.deepEqual(heard, Array.from({ length: 1000 }, (_, n) => String(n)));
+  await until(() => received.length === 1000 && matched.length === 1000);
+  assert.deepEqual(received, Array.from({ length: 1000 }, (_, n) => String(n)));
   assert.deepEqual(matched[0], ["chat:1", "0"]);
   chat.end();
   all.end();
   await until(async () => (await a.presence.publish("chat:1", "nobody hears this")) === 0);
-  assert.equal(heard.length, 1000);
+  assert.equal(received.length, 1000);
 });
 
-test("who is tracked is present until the end of the session, and changes are heard", async () => {
+test("a tracked key is present until its session ends, and watchers see the changes", async () => {
   const [diffs, changes] = [[], []];
   const following = await b.presence.watchPresences("arena", (diff) => diffs.push(diff));
   const watching = await b.presence.watch("door", (change) => changes.push(change));
@@ -95,7 +95,7 @@ test("who is tracked is present until the end of the session, and changes are he
   watching.end();
 });
 
-test("nodes ask each other", async () => {
+test("nodes send requests to each other", async () => {
   const ends = [];
   for (const node of [a, b]) ends.push(await node.serve("size", (value, from) => ({ from, length: value.length })));
   assert.deepEqual(await a.ask("b", "size", "arena"), { from: "a", length: 5 });
@@ -108,11 +108,11 @@ test("nodes ask each other", async () => {
   await until(() => a.ask("b", "size", "").then(() => false, code("NOTSENT")));
 });
 
-test("sockets of a protocol of one's own are in rooms on all nodes", async () => {
+test("sockets of a custom protocol join cluster-wide rooms", async () => {
   const [here, there] = await Promise.all([a.rooms("/game"), b.rooms("/game")]);
-  const heard = [];
+  const received = [];
   const ended = new Promise((end) => {
-    const ann = here.connect("ann", { packet: (packet) => heard.push(packet), end }, "level 7");
+    const ann = here.connect("ann", { packet: (packet) => received.push(packet), end }, "level 7");
     ann.join("red", "blue");
   });
   await until(async () => (await there.to("red").sockets()).length === 1);
@@ -122,13 +122,13 @@ test("sockets of a protocol of one's own are in rooms on all nodes", async () =>
   await there.to("ann").leave("red");
   await there.to("red").broadcast("she has left");
   await there.broadcast("to all");
-  await until(() => heard.length === 2);
-  assert.deepEqual(heard, ["to red", "to all"]);
+  await until(() => received.length === 2);
+  assert.deepEqual(received, ["to red", "to all"]);
   await there.to("blue").disconnect();
   await ended;
 });
 
-test("counters of 64 bits are exact, at each handle that counts", async () => {
+test("64-bit counters are exact on every kind of handle", async () => {
   const [here, above] = [a.presence, 2n ** 53n];
   for (const presence of [here, here.owned(), here.homed(), here.raw(), here.acknowledged(1, 10_000)]) {
     assert.equal(await presence.incrbyBigInt("exact", above), above);
@@ -141,22 +141,22 @@ test("counters of 64 bits are exact, at each handle that counts", async () => {
   await here.incrbyBigInt("exact", 2n ** 63n - 1n);
   await assert.rejects(here.incrbyBigInt("exact", 1n), /overflow/);
   await assert.rejects(here.incrbyBigInt("exact", 2n ** 63n), /not an integer/);
-  await assert.rejects(here.incrbyBigInt("exact", 1), /by a BigInt, such as 5n/);
+  await assert.rejects(here.incrbyBigInt("exact", 1), /must be a BigInt, such as 5n/);
 });
 
-test("of large messages only so many wait for the event loop, and a gap tells of the others", async () => {
+test("the queue of large messages is bounded, and dropped ones are reported as a gap", async () => {
   const node = await Node.start({ name: "behind", listen: "127.0.0.1:0", limits: { subscriberQueue: 1 } });
-  let [heard, missed] = [0, 0];
-  await node.presence.subscribe("large", () => heard++, { gap: (count) => (missed += count) });
+  let [received, missed] = [0, 0];
+  await node.presence.subscribe("large", () => received++, { gap: (count) => (missed += count) });
   const message = Buffer.alloc(1 << 20);
-  // Nothing here lets the event loop go on.
+  // This loop never yields to the event loop.
   for (let sent = 0; sent < 150; sent++) await node.presence.publish("large", message);
-  await until(() => heard + missed === 150);
-  assert.ok(heard <= 70, `${heard} messages of 1 MiB have waited`);
+  await until(() => received + missed === 150);
+  assert.ok(received <= 70, `${received} messages of 1 MiB were queued`);
   await node.leave();
 });
 
-test("a mistake is an error with a code and words", async () => {
+test("an invalid call fails with a code and a message", async () => {
   await a.presence.hset("hash", "f", "v");
   await assert.rejects(a.presence.incr("hash"), code("WRONGTYPE"));
   await assert.rejects(a.presence.incrby("hash", 1.5), /not an integer/);
@@ -172,10 +172,10 @@ test("a mistake is an error with a code and words", async () => {
   await until(() => gone.presence.get("k").then(() => false, code("CLOSED")));
   assert.throws(() => gone.members(), code("CLOSED"));
   await assert.rejects(gone.presence.subscribe("t", () => {}), code("CLOSED"));
-  await assert.rejects(Node.start(null), /options are an object/);
+  await assert.rejects(Node.start(null), /options must be an object/);
 });
 
-test("members are told, and what a killed node owned is gone", async () => {
+test("a killed node is reported as down, and its ephemeral entries are removed", async () => {
   const c = await Node.start({ name: "c", listen: "127.0.0.1:0", detectionTime: "1s", seeds: [a.me().address] });
   await c.ready();
   const states = [];
@@ -189,7 +189,7 @@ test("members are told, and what a killed node owned is gone", async () => {
   assert.equal(a.stats().presence.subscriptions, 0);
 });
 
-test("peers keep a node whose event loop is blocked", async () => {
+test("a node stays up while its event loop is blocked", async () => {
   const script = `
     const { Node } = require("headcount");
     Node.start({ name: "busy", listen: "127.0.0.1:0", detectionTime: "1s", seeds: ["${a.me().address}"] }).then(async (node) => {
@@ -206,29 +206,29 @@ test("peers keep a node whose event loop is blocked", async () => {
   assert.deepEqual(states, ["up", "gone"]);
 });
 
-test("a program ends when its node has left, and a callback that throws costs nobody else a message", () => {
+test("the process exits after its node leaves, and a throwing callback affects no other subscriber", () => {
   const script = `
     const { Node } = require("headcount");
     process.on("uncaughtException", (error) => console.log(error.message));
     (async () => {
       const node = await Node.start({ listen: "127.0.0.1:0" });
-      const heard = [];
-      await node.presence.subscribe("t", (message) => { heard.push(message); throw new Error("thrown at " + message); });
+      const received = [];
+      await node.presence.subscribe("t", (message) => { received.push(message); throw new Error("thrown at " + message); });
       let resolve;
       const done = new Promise((done) => (resolve = done));
       await node.presence.subscribe("t", (message) => message === "2" && resolve());
       for (const message of [1, 2]) await node.presence.publish("t", message);
       await done;
-      while (heard.length < 2) await new Promise(setImmediate);
-      console.log(heard.join());
+      while (received.length < 2) await new Promise(setImmediate);
+      console.log(received.join());
       await node.leave();
     })();`;
-  const ran = spawnSync(process.execPath, ["-e", script], { encoding: "utf8", timeout: 20_000 });
-  assert.equal(ran.status, 0, ran.stderr);
-  assert.deepEqual(ran.stdout.trim().split("\n").sort(), ["1,2", "thrown at 1", "thrown at 2"]);
+  const result = spawnSync(process.execPath, ["-e", script], { encoding: "utf8", timeout: 20_000 });
+  assert.equal(result.status, 0, result.stderr);
+  assert.deepEqual(result.stdout.trim().split("\n").sort(), ["1,2", "thrown at 1", "thrown at 2"]);
 });
 
-test("subscriptions that come and go leave nothing behind", async () => {
+test("ended subscriptions do not leak", async () => {
   for (let round = 0; round < 20; round++) {
     const subscriptions = await Promise.all(Array.from({ length: 500 }, (_, n) => a.presence.subscribe(`t${n}`, () => {})));
     subscriptions.forEach((subscription) => subscription.end());

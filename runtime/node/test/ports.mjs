@@ -2,8 +2,8 @@
 import { once } from "node:events";
 import net from "node:net";
 
-/** Ports that nobody uses at the moment. */
-export async function free(count) {
+/** Returns ports that are currently free. */
+export async function freePorts(count) {
   const servers = Array.from({ length: count }, () => net.createServer().listen(0, "127.0.0.1"));
   await Promise.all(servers.map((server) => once(server, "listening")));
   const ports = servers.map((server) => server.address().port);
@@ -11,7 +11,7 @@ export async function free(count) {
   return ports;
 }
 
-export function listens(port) {
+export function isListening(port) {
   return new Promise((resolve) => {
     const socket = net.connect(port, "127.0.0.1");
     socket.on("connect", () => resolve(true)).on("error", () => resolve(false));

@@ -1,4 +1,4 @@
-// Processes that tests start and ask.
+// Child processes that tests start and send commands to.
 import assert from "node:assert/strict";
 import { fork } from "node:child_process";
 import { once } from "node:events";
@@ -6,27 +6,27 @@ import { fileURLToPath } from "node:url";
 
 const started = [];
 
-export function endAll() {
+export function stopAll() {
   for (const child of started) child.kill("SIGKILL");
 }
 
-/** Starts a script that says with its first message what it is, and answers orders. */
+/** Starts a script that calls `serveCommands`. Resolves with its details and an `ask` function. */
 export async function start(script, options) {
   const child = fork(fileURLToPath(new URL(script, import.meta.url)), [JSON.stringify(options)]);
   started.push(child);
-  const ended = once(child, "exit").then(([code]) => ({ error: `the process ended with ${code}; what it printed says why` }));
-  const answer = async () => {
-    const heard = new Promise((resolve) => child.once("message", resolve));
-    const { outcome, error } = await Promise.race([heard, ended]);
+  const ended = once(child, "exit").then(([code]) => ({ error: `the process exited with ${code}; see its output` }));
+  const nextReply = async () => {
+    const message = new Promise((resolve) => child.once("message", resolve));
+    const { result, error } = await Promise.race([message, ended]);
     assert.equal(error, undefined);
-    return outcome;
+    return result;
   };
-  const is = await answer();
-  const ask = async (order, ...args) => {
-    child.send({ order, args });
-    return answer();
+  const info = await nextReply();
+  const ask = async (command, ...args) => {
+    child.send({ command, args });
+    return nextReply();
   };
-  return { child, ask, ...is };
+  return { child, ask, ...info };
 }
 
 /** Waits until something holds; the test's own deadline ends it otherwise. */

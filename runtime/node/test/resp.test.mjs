@@ -1,4 +1,4 @@
-// A node inside a Node process answers Redis clients.
+// An embedded node serves Redis clients.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
@@ -16,6 +16,6 @@ test("a Redis client and the process share their data", async (context) => {
   redis.destroy();
 });
 
-test("a door that other machines reach needs a password", async () => {
+test("a Redis listener on a non-loopback address requires a password", async () => {
   await assert.rejects(Node.start({ resp: { listen: "0.0.0.0:0" } }), { code: "BADOPTION", message: /no password is set/ });
 });

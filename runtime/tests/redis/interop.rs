@@ -25,7 +25,7 @@ impl Colyseus {
     fn start(server: &Server) -> Self {
         let installed = Path::new(env!("CARGO_TARGET_TMPDIR")).join("interop");
         let mut command = Command::new("node");
-        command.args(["speak.mjs", &server.port.to_string()]).current_dir(&installed);
+        command.args(["bridge.mjs", &server.port.to_string()]).current_dir(&installed);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let hint = "`node` is needed, and the package in `tests/redis/interop` installed by `./test`";
         let mut process = command.spawn().unwrap_or_else(|reason| panic!("{hint}: {reason}"));

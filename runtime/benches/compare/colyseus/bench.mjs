@@ -1,8 +1,8 @@
-// Colyseus' LocalPresence under the benchmark `compare`: says its versions, then for each line `operation count` on
-// standard input runs so many awaited calls and answers with the seconds that they took.
+// Runs Colyseus' LocalPresence for the benchmark `compare`. Prints its versions, then for each line `operation count`
+// on standard input makes that many awaited calls and prints the elapsed seconds.
 //
-// What it works on is what `speed.rs` works on: the same names, values and numbers of them. Each operation has a
-// presence and a loop of its own, so that the engine can make the best of each.
+// The workload matches `speed.rs`: the same keys, values and counts. Each operation has its own
+// presence and loop, so that the JIT compiler can optimize each separately.
 import { createRequire } from 'node:module';
 import { createInterface } from 'node:readline';
 import { LocalPresence } from '@colyseus/core/presence/LocalPresence';
@@ -10,7 +10,7 @@ import { LocalPresence } from '@colyseus/core/presence/LocalPresence';
 const room = 'room-0';
 const players = Array.from({ length: 4096 }, (_, n) => `player-${n}`);
 const last = players.length - 1;
-let heard = 0;
+let received = 0;
 
 const operations = {
   hset: {
@@ -75,12 +75,12 @@ const operations = {
   },
   publish: {
     prepare(presence) {
-      presence.subscribe(room, () => heard++);
+      presence.subscribe(room, () => received++);
     },
     async run(presence, count) {
-      const before = heard;
+      const before = received;
       for (let n = 0; n < count; n++) await presence.publish(room, 'hello all');
-      expect(heard - before, count);
+      expect(received - before, count);
     },
   },
 };

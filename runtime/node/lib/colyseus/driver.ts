@@ -3,43 +3,43 @@ import { setTimeout } from "node:timers/promises";
 
 import type { IRoomCache, MatchMakerDriver, SortOptions } from "@colyseus/core" with { "resolution-mode": "import" };
 
-import type { HeadcountError } from "../mail.js";
+import type { HeadcountError } from "../errors.js";
 import type { Node } from "../node.js";
 import type { Presence } from "../presence.js";
-import { read, write } from "./listing.js";
-import { type Conditions, matches, sorter } from "./query.js";
+import { parseListing, serializeListing } from "./listing.js";
+import { type Conditions, matches, comparator } from "./query.js";
 import { warn } from "./warnings.js";
 
 /** The hash that lists all rooms. Its fields are ephemeral, so a process's rooms are removed with it. */
-const ROOMS = "headcount:colyseus:rooms";
+const ROOMS_KEY = "headcount:colyseus:rooms";
 
 /**
  * The key that decides which process owns a new room. It is short-lived: only two processes that handle the same
  * request claim the same room, within seconds of each other.
  */
-const claim = (roomId: string): string => `headcount:colyseus:claim:${roomId}`;
-const CLAIMED = 10; // seconds
+const claimKey = (roomId: string): string => `headcount:colyseus:claim:${roomId}`;
+const CLAIM_TTL_SECONDS = 10; // seconds
 
 /**
  * Timeout for the home node's reply to a claim. Failover after a crash takes seconds, but players waiting for the room
  * give up after half a second and create a second one.
  */
-const ANSWERED = 300; // ms
+const CLAIM_TIMEOUT_MS = 300; // ms
 
 /** How long to poll for the listing of a room that another process has claimed. */
-const LISTED = { times: 50, every: 20 }; // ms
+const LISTING_POLL = { attempts: 50, intervalMs: 20 }; // ms
 
 /** Timeout for replicating a new listing to all processes, so that an unresponsive one cannot delay it further. */
-const KNOWN = 500; // ms
+const REPLICATION_TIMEOUT_MS = 500; // ms
 
 /** How often a process checks that its rooms are still listed. */
-const CHECKED = 1_000; // ms
+const CHECK_INTERVAL_MS = 1_000; // ms
 
 /** Whether the write was applied locally and only its acknowledgement timed out. */
-const isKept = (error: HeadcountError): boolean => error.outcome === "unconfirmed";
+const isUnconfirmed = (error: HeadcountError): boolean => error.outcome === "unconfirmed";
 
 /** The source of the driver's node: a `HeadcountPresence`. */
-interface WithNode {
+interface NodeProvider {
   node: Promise<Node>;
   shutdown(): Promise<void>;
 }
@@ -51,76 +51,76 @@ interface WithNode {
  * with `false`.
  */
 export class HeadcountDriver implements MatchMakerDriver {
-  readonly #of: WithNode;
+  readonly #provider: NodeProvider;
   /** Parsed listings from the last read, with their JSON text. Most are unchanged at the next read. */
-  #known = new Map<string, { text: string; room: IRoomCache }>();
+  #cache = new Map<string, { text: string; room: IRoomCache }>();
   /** The rooms of this process, from when Colyseus records them until it removes them. */
   readonly #rooms = new Map<string, IRoomCache>();
   /** Rooms that an update must not list, because another process may own them or they were removed. */
   readonly #unlisted = new WeakSet<IRoomCache>();
-  #everywhere?: Promise<Presence>;
-  #checking: NodeJS.Timeout | undefined;
-  #hasEnded = false;
+  #acknowledged?: Promise<Presence>;
+  #checkTimer: NodeJS.Timeout | undefined;
+  #isShutDown = false;
 
-  constructor(presence: WithNode) {
-    this.#of = presence;
+  constructor(presence: NodeProvider) {
+    this.#provider = presence;
   }
 
   async #presence(): Promise<Presence> {
-    return (await this.#of.node).presence;
+    return (await this.#provider.node).presence;
   }
 
   async boot(): Promise<void> {
-    await this.#of.node;
+    await this.#provider.node;
   }
 
-  async #all(): Promise<{ text: string; room: IRoomCache }[]> {
-    const texts = Object.entries(await (await this.#presence()).hgetall(ROOMS));
-    const known = this.#known;
-    this.#known = new Map(
+  async #readAll(): Promise<{ text: string; room: IRoomCache }[]> {
+    const texts = Object.entries(await (await this.#presence()).hgetall(ROOMS_KEY));
+    const cache = this.#cache;
+    this.#cache = new Map(
       texts.map(([roomId, text]) => {
-        const before = known.get(roomId);
-        return [roomId, before?.text === text ? before : { text, room: read(text) }];
+        const cached = cache.get(roomId);
+        return [roomId, cached?.text === text ? cached : { text, room: parseListing(text) }];
       }),
     );
-    return [...this.#known.values()];
+    return [...this.#cache.values()];
   }
 
-  async #one(roomId: string): Promise<IRoomCache | undefined> {
-    const text = await (await this.#presence()).hget(ROOMS, roomId);
-    return text === null ? undefined : read(text);
+  async #readOne(roomId: string): Promise<IRoomCache | undefined> {
+    const text = await (await this.#presence()).hget(ROOMS_KEY, roomId);
+    return text === null ? undefined : parseListing(text);
   }
 
   async has(roomId: string): Promise<boolean> {
-    return (await this.#presence()).hexists(ROOMS, roomId);
+    return (await this.#presence()).hexists(ROOMS_KEY, roomId);
   }
 
   /** Returns the JSON text of each matching room. Each caller parses its own copy, because it may mutate the rooms. */
   async #find(conditions: Conditions, sortOptions?: SortOptions): Promise<string[]> {
-    const found = (await this.#all()).filter(({ room }) => matches(room, conditions));
+    const found = (await this.#readAll()).filter(({ room }) => matches(room, conditions));
     if (sortOptions) {
-      const sort = sorter(sortOptions);
+      const sort = comparator(sortOptions);
       found.sort((a, b) => sort(a.room, b.room));
     }
     return found.map(({ text }) => text);
   }
 
   async query<Room>(conditions: Conditions, sortOptions?: SortOptions): Promise<Room[]> {
-    return (await this.#find(conditions, sortOptions)).map((text) => read(text) as Room);
+    return (await this.#find(conditions, sortOptions)).map((text) => parseListing(text) as Room);
   }
 
   async findOne<Room>(conditions: Conditions, sortOptions?: SortOptions): Promise<Room> {
     const { roomId } = conditions;
     if (typeof roomId === "string") {
-      const room = await this.#one(roomId);
+      const room = await this.#readOne(roomId);
       return (room && matches(room, conditions) ? room : undefined) as Room;
     }
     const [first] = await this.#find(conditions, sortOptions);
-    return (first === undefined ? undefined : read(first)) as Room;
+    return (first === undefined ? undefined : parseListing(first)) as Room;
   }
 
   async findByIds(roomIds: string[]): Promise<Map<string, IRoomCache>> {
-    const rooms = await Promise.all(roomIds.map(async (roomId) => [roomId, await this.#one(roomId)] as const));
+    const rooms = await Promise.all(roomIds.map(async (roomId) => [roomId, await this.#readOne(roomId)] as const));
     return new Map(rooms.filter((found): found is [string, IRoomCache] => found[1] !== undefined));
   }
 
@@ -132,9 +132,9 @@ export class HeadcountDriver implements MatchMakerDriver {
     this.#unlisted.add(room);
     const isTaken = (await this.has(roomId)) || !(await this.#claim(roomId));
     // The room may have been removed in the meantime.
-    const isOver = this.#rooms.get(roomId) !== room;
-    if (isTaken && !isOver) this.#rooms.delete(roomId);
-    if (!isTaken && !isOver) await this.#list(room);
+    const isRemoved = this.#rooms.get(roomId) !== room;
+    if (isTaken && !isRemoved) this.#rooms.delete(roomId);
+    if (!isTaken && !isRemoved) await this.#addListing(room);
     return !isTaken;
   }
 
@@ -142,31 +142,31 @@ export class HeadcountDriver implements MatchMakerDriver {
   async #claim(roomId: string): Promise<boolean> {
     const presence = await this.#presence();
     let isLate = false;
-    const answer = presence.setNx(claim(roomId), "", CLAIMED).then(
+    const claimed = presence.setNx(claimKey(roomId), "", CLAIM_TTL_SECONDS).then(
       (isFirst) => {
-        if (!isFirst && isLate) warn(`two processes have made the room ${roomId}, because its home answered late`);
+        if (!isFirst && isLate) warn(`two processes created the room ${roomId}, because the home node of its claim replied too late`);
         return isFirst;
       },
       () => true,
     );
-    const waited = setTimeout(ANSWERED, undefined, { ref: false }).then(() => (isLate = true));
-    if (await Promise.race([answer, waited])) return true;
+    const timedOut = setTimeout(CLAIM_TIMEOUT_MS, undefined, { ref: false }).then(() => (isLate = true));
+    if (await Promise.race([claimed, timedOut])) return true;
     // Colyseus immediately looks up the other process's room, so wait until it is listed here.
-    for (let time = 0; time < LISTED.times && !(await this.has(roomId)); time++) await setTimeout(LISTED.every);
+    for (let attempt = 0; attempt < LISTING_POLL.attempts && !(await this.has(roomId)); attempt++) await setTimeout(LISTING_POLL.intervalMs);
     return false;
   }
 
   /** Lists a room and waits for all processes to see it, so that none creates another for the next player. */
-  async #list(room: IRoomCache): Promise<void> {
+  async #addListing(room: IRoomCache): Promise<void> {
     const { roomId } = room;
     this.#unlisted.delete(room);
     this.#rooms.set(roomId, room);
-    this.#checking ??= setInterval(() => void this.#check(), CHECKED).unref();
+    this.#checkTimer ??= setInterval(() => void this.#restoreListings(), CHECK_INTERVAL_MS).unref();
     try {
-      this.#everywhere ??= this.#presence().then((presence) => presence.owned().acknowledged("all", KNOWN));
-      await this.#write(await this.#everywhere, room);
+      this.#acknowledged ??= this.#presence().then((presence) => presence.owned().acknowledged("all", REPLICATION_TIMEOUT_MS));
+      await this.#write(await this.#acknowledged, room);
     } catch (error) {
-      if (isKept(error as HeadcountError)) return;
+      if (isUnconfirmed(error as HeadcountError)) return;
       if (this.#rooms.get(roomId) === room) this.#rooms.delete(roomId);
       throw error;
     }
@@ -174,23 +174,23 @@ export class HeadcountDriver implements MatchMakerDriver {
 
   async #write(presence: Presence, room: IRoomCache): Promise<boolean> {
     if (this.#unlisted.has(room)) return false;
-    await presence.hset(ROOMS, room.roomId, write(room));
+    await presence.hset(ROOMS_KEY, room.roomId, serializeListing(room));
     return true;
   }
 
   /** Restores listings that another process removed because it took this one for dead while it was only paused. */
-  async #check(): Promise<void> {
+  async #restoreListings(): Promise<void> {
     try {
       for (const room of this.#rooms.values()) if (!(await this.has(room.roomId))) await this.persist(room);
     } catch (error) {
-      clearInterval(this.#checking);
-      this.#checking = undefined;
-      this.#tell("this process does not list its rooms any more", error);
+      clearInterval(this.#checkTimer);
+      this.#checkTimer = undefined;
+      this.#warn("could not check this process's room listings; its rooms may no longer be listed", error);
     }
   }
 
-  #tell(what: string, error: unknown): false {
-    if (!this.#hasEnded) warn(what, error);
+  #warn(message: string, error: unknown): false {
+    if (!this.#isShutDown) warn(message, error);
     return false;
   }
 
@@ -198,13 +198,13 @@ export class HeadcountDriver implements MatchMakerDriver {
   async persist(room: IRoomCache, create = false): Promise<boolean> {
     if (!room.roomId) return false;
     if (create) {
-      await this.#list(room);
+      await this.#addListing(room);
       return true;
     }
     try {
       return await this.#write((await this.#presence()).owned(), room);
     } catch (error) {
-      return this.#tell(`the listing of the room ${room.roomId} stays as it was`, error);
+      return this.#warn(`could not update the listing of the room ${room.roomId}`, error);
     }
   }
 
@@ -225,11 +225,11 @@ export class HeadcountDriver implements MatchMakerDriver {
     if (!roomId) return false;
     try {
       const presence = await this.#presence();
-      const removed = await presence.hdel(ROOMS, roomId);
-      await presence.del(claim(roomId));
+      const removed = await presence.hdel(ROOMS_KEY, roomId);
+      await presence.del(claimKey(roomId));
       return removed > 0;
     } catch (error) {
-      return this.#tell(`the room ${roomId} may still be listed`, error);
+      return this.#warn(`could not remove the listing of the room ${roomId}; it may still be listed`, error);
     }
   }
 
@@ -239,13 +239,13 @@ export class HeadcountDriver implements MatchMakerDriver {
   }
 
   async clear(): Promise<void> {
-    await Promise.all((await this.#all()).map(({ room }) => this.remove(room.roomId)));
+    await Promise.all((await this.#readAll()).map(({ room }) => this.remove(room.roomId)));
   }
 
   /** Shuts down the presence too: Colyseus awaits its driver before exiting, but not its presence. */
   shutdown(): Promise<void> {
-    this.#hasEnded = true;
-    clearInterval(this.#checking);
-    return this.#of.shutdown();
+    this.#isShutDown = true;
+    clearInterval(this.#checkTimer);
+    return this.#provider.shutdown();
   }
 }

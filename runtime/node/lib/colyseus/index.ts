@@ -1,4 +1,4 @@
-import "../outside.js";
+import "../bundle-check.js";
 
 export { HeadcountDriver } from "./driver.js";
 export { HeadcountPresence } from "./presence.js";

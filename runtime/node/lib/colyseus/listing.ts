@@ -1,12 +1,12 @@
 // Serialization of room listings, which are stored as JSON in a hash.
 import type { IRoomCache } from "@colyseus/core" with { "resolution-mode": "import" };
 
-/** JSON cannot represent dates or `Infinity`, so `read` restores them. */
-export function write(room: IRoomCache): string {
+/** JSON cannot represent dates or `Infinity`, so `parseListing` restores them. */
+export function serializeListing(room: IRoomCache): string {
   return JSON.stringify({ ...room, maxClients: Number.isFinite(room.maxClients) ? room.maxClients : null });
 }
 
-export function read(text: string): IRoomCache {
+export function parseListing(text: string): IRoomCache {
   const room = JSON.parse(text) as Omit<IRoomCache, "maxClients" | "createdAt"> & { maxClients: number | null; createdAt?: string };
   const { maxClients, createdAt, ...rest } = room;
   return {

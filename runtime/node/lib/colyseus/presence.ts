@@ -3,25 +3,25 @@ import { EventEmitter } from "node:events";
 
 import type { Presence as ColyseusPresence } from "@colyseus/core" with { "resolution-mode": "import" };
 
-import { failure } from "../mail.js";
-import { commonest } from "../native.js";
+import { createError } from "../errors.js";
+import { fastPaths } from "../native.js";
 import type { Node, NodeSource } from "../node.js";
 import type { Data } from "../presence.js";
-import { isAnswer } from "./requests.js";
-import { Shared } from "./shared.js";
+import { isReplyTopic } from "./ipc.js";
+import { SharedState } from "./shared.js";
 import type { Callback } from "./topics.js";
 
 /** The values that the Redis client of `RedisPresence` accepts. */
 export type Value = Data | boolean | bigint | null | undefined;
 
-const data = (value: Value): Data => (typeof value === "boolean" || typeof value === "bigint" ? String(value) : (value ?? ""));
-const all = (values: (Value | Value[])[]): Data[] => values.flat().map(data);
+const toData = (value: Value): Data => (typeof value === "boolean" || typeof value === "bigint" ? String(value) : (value ?? ""));
+const toDataList = (values: (Value | Value[])[]): Data[] => values.flat().map(toData);
 
 /** Whether Colyseus stores per-process data in this hash. Such fields are ephemeral: they go with the process. */
-const isOfProcess = (key: unknown): boolean => key === "roomcount" || (typeof key === "string" && key.startsWith("colyseus:user-rooms:"));
+const isPerProcessKey = (key: unknown): boolean => key === "roomcount" || (typeof key === "string" && key.startsWith("colyseus:user-rooms:"));
 
 /** Whether Colyseus uses this key to count concurrent requests for the same room. */
-const isOfRequests = (key: string): boolean => /^ch:/.test(key);
+const isRequestCountKey = (key: string): boolean => /^ch:/.test(key);
 
 /**
  * A Colyseus presence backed by an embedded node in each process.
@@ -41,12 +41,12 @@ export class HeadcountPresence implements ColyseusPresence {
   protected readonly subscriptions = new EventEmitter();
   // Holds all mutable state, because each room uses an object that inherits from this one. A `#field` would throw on
   // that object, and an assignment would affect only that object.
-  private readonly shared: Shared;
+  private readonly shared: SharedState;
 
   /** Starts a node with these options, or uses an existing node, which the caller must then shut down. */
   constructor(source: NodeSource = {}) {
     this.subscriptions.setMaxListeners(0);
-    this.shared = new Shared(source, this.subscriptions);
+    this.shared = new SharedState(source, this.subscriptions);
     this.node = this.shared.node;
   }
 
@@ -56,16 +56,16 @@ export class HeadcountPresence implements ColyseusPresence {
     Object.defineProperty(this.prototype, "subscribe", {
       configurable: true,
       get: () => subscribe,
-      set(this: HeadcountPresence, ofRoom: HeadcountPresence["subscribe"]) {
-        const value = (topic: string, callback: Function): Promise<HeadcountPresence> => this.shared.told(["subscribe", topic], ofRoom.call(this, topic, callback));
+      set(this: HeadcountPresence, roomSubscribe: HeadcountPresence["subscribe"]) {
+        const value = (topic: string, callback: Function): Promise<HeadcountPresence> => this.shared.warnOnFailure(["subscribe", topic], roomSubscribe.call(this, topic, callback));
         Object.defineProperty(this, "subscribe", { configurable: true, enumerable: true, writable: true, value });
       },
     });
   }
 
   subscribe(topic: string, callback: Function): Promise<this> {
-    const subscribing = this.shared.told(["subscribe", topic], this.shared.topics.add(topic, callback as Callback).then(() => this));
-    return isAnswer(topic) ? subscribing.catch(() => this) : subscribing;
+    const subscribing = this.shared.warnOnFailure(["subscribe", topic], this.shared.topics.add(topic, callback as Callback).then(() => this));
+    return isReplyTopic(topic) ? subscribing.catch(() => this) : subscribing;
   }
 
   async unsubscribe(topic: string, callback?: Function): Promise<this> {
@@ -78,125 +78,125 @@ export class HeadcountPresence implements ColyseusPresence {
   }
 
   channels(pattern?: string): Promise<string[]> {
-    return this.shared.ask(["channels"], (presence) => presence.channels(pattern));
+    return this.shared.run(["channels"], (presence) => presence.channels(pattern));
   }
 
   exists(key: string): Promise<boolean> {
-    return this.shared.ask(["exists", key], async (presence) => (await presence.exists(key)) === 1);
+    return this.shared.run(["exists", key], async (presence) => (await presence.exists(key)) === 1);
   }
 
   set(key: string, value: Value): Promise<void> {
-    return this.shared.askNow("set", key, ({ handle }) => commonest.set(handle, key, data(value)));
+    return this.shared.runNow("set", key, ({ handle }) => fastPaths.set(handle, key, toData(value)));
   }
 
   setex(key: string, value: Value, seconds: number): Promise<void> {
-    return this.shared.ask(["setex", key], (presence) => presence.setex(key, data(value), seconds));
+    return this.shared.run(["setex", key], (presence) => presence.setex(key, toData(value), seconds));
   }
 
   expire(key: string, seconds: number): Promise<void> {
-    return this.shared.ask(["expire", key], async (presence) => {
+    return this.shared.run(["expire", key], async (presence) => {
       await presence.expire(key, seconds);
     });
   }
 
   get(key: string): Promise<string | null> {
-    return this.shared.askNow("get", key, ({ handle }) => commonest.get(handle, key));
+    return this.shared.runNow("get", key, ({ handle }) => fastPaths.get(handle, key));
   }
 
   del(key: string): Promise<void> {
-    return this.shared.ask(["del", key], async (presence) => {
+    return this.shared.run(["del", key], async (presence) => {
       await presence.del(key);
     });
   }
 
   sadd(key: string, value: Value | Value[]): Promise<number> {
-    if (!Array.isArray(value)) return this.shared.askNow("sadd", key, ({ handle }) => commonest.sadd(handle, key, data(value)));
-    return this.shared.ask(["sadd", key], (presence) => presence.sadd(key, ...all([value])));
+    if (!Array.isArray(value)) return this.shared.runNow("sadd", key, ({ handle }) => fastPaths.sadd(handle, key, toData(value)));
+    return this.shared.run(["sadd", key], (presence) => presence.sadd(key, ...toDataList([value])));
   }
 
   smembers(key: string): Promise<string[]> {
-    return this.shared.ask(["smembers", key], (presence) => presence.smembers(key));
+    return this.shared.run(["smembers", key], (presence) => presence.smembers(key));
   }
 
   sismember(key: string, member: Value): Promise<number> {
-    return this.shared.askNow("sismember", key, ({ handle }) => Number(commonest.sismember(handle, key, data(member))));
+    return this.shared.runNow("sismember", key, ({ handle }) => Number(fastPaths.sismember(handle, key, toData(member))));
   }
 
   srem(key: string, value: Value | Value[]): Promise<number> {
-    return this.shared.ask(["srem", key], (presence) => presence.srem(key, ...all([value])));
+    return this.shared.run(["srem", key], (presence) => presence.srem(key, ...toDataList([value])));
   }
 
   scard(key: string): Promise<number> {
-    return this.shared.ask(["scard", key], (presence) => presence.scard(key));
+    return this.shared.run(["scard", key], (presence) => presence.scard(key));
   }
 
   sinter(...keys: string[]): Promise<string[]> {
-    return this.shared.ask(["sinter", ...keys], (presence) => presence.sinter(...keys));
+    return this.shared.run(["sinter", ...keys], (presence) => presence.sinter(...keys));
   }
 
   hset(key: string, field: string, value: Value): Promise<boolean> {
-    if (isOfProcess(key)) return this.shared.ask(["hset", key], async (presence) => presence.owned().hset(key, field, data(value)));
-    return this.shared.askNow("hset", key, ({ handle }) => commonest.hset(handle, key, field, data(value)));
+    if (isPerProcessKey(key)) return this.shared.run(["hset", key], async (presence) => presence.owned().hset(key, field, toData(value)));
+    return this.shared.runNow("hset", key, ({ handle }) => fastPaths.hset(handle, key, field, toData(value)));
   }
 
   hincrby(key: string, field: string, by: number): Promise<number> {
-    return this.shared.askNow("hincrby", key, (presence) => presence.homed().countField(key, field, by));
+    return this.shared.runNow("hincrby", key, (presence) => presence.homed().incrementField(key, field, by));
   }
 
   hincrbyex(key: string, field: string, by: number, seconds: number): Promise<number> {
-    if (isOfRequests(key)) return this.shared.counts.add(key, field, by, seconds);
-    return this.shared.ask(["hincrbyex", key], async (presence) => presence.homed().hincrbyex(key, field, by, seconds));
+    if (isRequestCountKey(key)) return this.shared.requestCounter.add(key, field, by, seconds);
+    return this.shared.run(["hincrbyex", key], async (presence) => presence.homed().hincrbyex(key, field, by, seconds));
   }
 
   hget(key: string, field: string): Promise<string | null> {
-    return this.shared.askNow("hget", key, ({ handle }) => commonest.hget(handle, key, field));
+    return this.shared.runNow("hget", key, ({ handle }) => fastPaths.hget(handle, key, field));
   }
 
   hgetall(key: string): Promise<Record<string, string>> {
     // Copy into a plain object, because rooms call methods such as `hasOwnProperty` on the result.
-    return this.shared.ask(["hgetall", key], async (presence) => ({ ...(await presence.hgetall(key)) }));
+    return this.shared.run(["hgetall", key], async (presence) => ({ ...(await presence.hgetall(key)) }));
   }
 
   hdel(key: string, field: string): Promise<boolean> {
-    return this.shared.ask(["hdel", key], async (presence) => (await presence.hdel(key, field)) > 0);
+    return this.shared.run(["hdel", key], async (presence) => (await presence.hdel(key, field)) > 0);
   }
 
   hlen(key: string): Promise<number> {
-    return this.shared.ask(["hlen", key], (presence) => presence.hlen(key));
+    return this.shared.run(["hlen", key], (presence) => presence.hlen(key));
   }
 
   incr(key: string): Promise<number> {
-    return this.shared.askNow("incr", key, (presence) => presence.homed().count(key, 1));
+    return this.shared.runNow("incr", key, (presence) => presence.homed().increment(key, 1));
   }
 
   decr(key: string): Promise<number> {
-    return this.shared.askNow("decr", key, (presence) => presence.homed().count(key, -1));
+    return this.shared.runNow("decr", key, (presence) => presence.homed().increment(key, -1));
   }
 
   llen(key: string): Promise<number> {
-    return this.shared.ask(["llen", key], (presence) => presence.llen(key));
+    return this.shared.run(["llen", key], (presence) => presence.llen(key));
   }
 
   rpush(key: string, ...values: (Value | Value[])[]): Promise<number> {
-    return this.shared.ask(["rpush", key], (presence) => presence.rpush(key, ...all(values)));
+    return this.shared.run(["rpush", key], (presence) => presence.rpush(key, ...toDataList(values)));
   }
 
   lpush(key: string, ...values: (Value | Value[])[]): Promise<number> {
-    return this.shared.ask(["lpush", key], (presence) => presence.lpush(key, ...all(values)));
+    return this.shared.run(["lpush", key], (presence) => presence.lpush(key, ...toDataList(values)));
   }
 
   rpop(key: string): Promise<string | null> {
-    return this.shared.ask(["rpop", key], (presence) => presence.rpop(key));
+    return this.shared.run(["rpop", key], (presence) => presence.rpop(key));
   }
 
   lpop(key: string): Promise<string | null> {
-    return this.shared.ask(["lpop", key], (presence) => presence.lpop(key));
+    return this.shared.run(["lpop", key], (presence) => presence.lpop(key));
   }
 
   brpop(...args: [...keys: string[], timeoutInSeconds: number]): Promise<[string, string] | null> {
     const seconds = args.at(-1);
-    return this.shared.ask(["brpop", ...args], async (presence) => {
-      if (typeof seconds !== "number") throw failure("ERR", "the last argument of brpop is a number of seconds");
+    return this.shared.run(["brpop", ...args], async (presence) => {
+      if (typeof seconds !== "number") throw createError("ERR", "the last argument of brpop must be a timeout in seconds");
       return presence.brpop(args.slice(0, -1), seconds);
     });
   }
@@ -210,6 +210,6 @@ export class HeadcountPresence implements ColyseusPresence {
    * ephemeral entries are removed everywhere immediately.
    */
   shutdown(): Promise<void> {
-    return this.shared.told(["shutdown"], this.shared.shutdown());
+    return this.shared.warnOnFailure(["shutdown"], this.shared.shutdown());
   }
 }

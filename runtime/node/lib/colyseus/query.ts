@@ -13,7 +13,7 @@ export function matches(room: IRoomCache, conditions: Conditions): boolean {
   return Object.entries(conditions).every(([name, value]) => field(room, name) === value);
 }
 
-export function sorter(options: SortOptions): (a: IRoomCache, b: IRoomCache) => number {
+export function comparator(options: SortOptions): (a: IRoomCache, b: IRoomCache) => number {
   const fields = Object.entries(options).map(([name, direction]) => [name, [1, "asc", "ascending"].includes(direction) ? 1 : -1] as const);
   return (a, b) => {
     for (const [name, direction] of fields) {

@@ -1,10 +1,10 @@
 // State shared by the presences of all rooms: the node, the subscriptions, and the reporting of failed calls.
 import type { EventEmitter } from "node:events";
 
-import type { HeadcountError } from "../mail.js";
-import { type Node, type NodeSource, nodeOf } from "../node.js";
+import type { HeadcountError } from "../errors.js";
+import { type Node, type NodeSource, resolveNode } from "../node.js";
 import type { Presence } from "../presence.js";
-import { Counts } from "./counts.js";
+import { RequestCounter } from "./request-counter.js";
 import { Topics } from "./topics.js";
 import { warn } from "./warnings.js";
 
@@ -12,24 +12,24 @@ import { warn } from "./warnings.js";
 type Call = [method: string, ...keys: unknown[]];
 
 /** Formats the start of a key for a warning. The application may have passed any value. */
-const inWords = (key: unknown): string => (typeof key === "string" ? JSON.stringify(key.slice(0, 100)) : typeof key);
+const formatKey = (key: unknown): string => (typeof key === "string" ? JSON.stringify(key.slice(0, 100)) : typeof key);
 
-export class Shared {
+export class SharedState {
   /** Resolves with the node once it is ready. */
   readonly node: Promise<Node>;
   readonly topics: Topics;
-  readonly counts: Counts;
-  readonly #isOurs: boolean;
+  readonly requestCounter: RequestCounter;
+  readonly #ownsNode: boolean;
   /** Set once the node is ready. */
   #presence?: Presence;
   #isShutDown = false;
 
   constructor(source: NodeSource, callbacks: EventEmitter) {
-    const { node, isOurs } = nodeOf(source);
-    this.#isOurs = isOurs;
+    const { node, ownsNode } = resolveNode(source);
+    this.#ownsNode = ownsNode;
     this.node = this.#open(node);
-    this.topics = new Topics(callbacks, () => this.#data());
-    this.counts = new Counts(async () => (await this.#data()).homed());
+    this.topics = new Topics(callbacks, () => this.#getPresence());
+    this.requestCounter = new RequestCounter(async () => (await this.#getPresence()).homed());
   }
 
   async #open(starting: Promise<Node>): Promise<Node> {
@@ -39,36 +39,36 @@ export class Shared {
     return node;
   }
 
-  async #data(): Promise<Presence> {
+  async #getPresence(): Promise<Presence> {
     return this.#presence ?? (await this.node).presence;
   }
 
   /** Runs a command: immediately if the node is ready, otherwise once it is. */
-  ask<Answer>(call: Call, ask: (presence: Presence) => Promise<Answer>): Promise<Answer> {
-    return this.told(call, this.#presence ? ask(this.#presence) : this.#data().then(ask));
+  run<Result>(call: Call, command: (presence: Presence) => Promise<Result>): Promise<Result> {
+    return this.warnOnFailure(call, this.#presence ? command(this.#presence) : this.#getPresence().then(command));
   }
 
-  /** Like `ask`, for commands that usually complete synchronously. It allocates one promise instead of two. */
-  askNow<Answer>(method: string, key: string, ask: (presence: Presence) => Answer | Promise<Answer>): Promise<Answer> {
+  /** Like `run`, for commands that usually complete synchronously. It allocates one promise instead of two. */
+  runNow<Result>(method: string, key: string, command: (presence: Presence) => Result | Promise<Result>): Promise<Result> {
     try {
-      const answer = this.#presence ? ask(this.#presence) : this.#data().then(ask);
-      return answer instanceof Promise ? this.told([method, key], answer) : Promise.resolve(answer);
+      const result = this.#presence ? command(this.#presence) : this.#getPresence().then(command);
+      return result instanceof Promise ? this.warnOnFailure([method, key], result) : Promise.resolve(result);
     } catch (error) {
-      const failure = error as HeadcountError;
-      return this.told([method, key], Promise.reject(failure));
+      const cause = error as HeadcountError;
+      return this.warnOnFailure([method, key], Promise.reject(cause));
     }
   }
 
   publish(topic: string, data: unknown): Promise<void> {
-    if (!this.#presence || this.topics.isBehind) return this.told(["publish", topic], this.topics.publish(topic, data));
-    return this.askNow("publish", topic, (presence) => this.topics.publishNow(presence, topic, data));
+    if (!this.#presence || this.topics.hasQueuedCalls) return this.warnOnFailure(["publish", topic], this.topics.publish(topic, data));
+    return this.runNow("publish", topic, (presence) => this.topics.publishNow(presence, topic, data));
   }
 
   /** Emits a warning if the promise is rejected, because callers may ignore it. */
-  told<Answer>([method, ...args]: Call, promise: Promise<Answer>): Promise<Answer> {
+  warnOnFailure<Result>([method, ...args]: Call, promise: Promise<Result>): Promise<Result> {
     promise.catch((error: unknown) => {
-      const isLate = this.#isShutDown && (error as HeadcountError).code === "CLOSED";
-      if (!isLate) warn(`presence.${method}(${args.map(inWords).join(", ")}) failed`, error);
+      const isAfterShutdown = this.#isShutDown && (error as HeadcountError).code === "CLOSED";
+      if (!isAfterShutdown) warn(`presence.${method}(${args.map(formatKey).join(", ")}) failed`, error);
     });
     return promise;
   }
@@ -77,6 +77,6 @@ export class Shared {
     this.#isShutDown = true;
     this.topics.removeAll();
     const node = await this.node;
-    if (this.#isOurs) await node.leave();
+    if (this.#ownsNode) await node.leave();
   }
 }

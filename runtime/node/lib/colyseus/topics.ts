@@ -1,13 +1,13 @@
 // This process's pub/sub callbacks, by topic. Messages are JSON.
 import type { EventEmitter } from "node:events";
 
-import { callUser } from "../mail.js";
-import { commonest } from "../native.js";
+import { invokeCallback } from "../dispatcher.js";
+import { fastPaths } from "../native.js";
 import type { Ending, Presence } from "../presence.js";
-import { UNANSWERED, requestIn } from "./requests.js";
+import { TIMEOUT_REPLY, parseRequest } from "./ipc.js";
 
 /** Retry interval for a request that had no subscriber. */
-const AGAIN = 20; // ms
+const RETRY_INTERVAL_MS = 20; // ms
 
 export type Callback = (message: unknown) => void;
 
@@ -18,7 +18,7 @@ export class Topics {
   readonly #presence: () => Promise<Presence>;
   /** Active and pending subscriptions. */
   readonly #subscriptions = new Map<string, Promise<Ending>>();
-  #waiting = 0;
+  #queuedCalls = 0;
 
   constructor(callbacks: EventEmitter, presence: () => Promise<Presence>) {
     this.#callbacks = callbacks;
@@ -26,16 +26,16 @@ export class Topics {
   }
 
   /** Whether earlier calls are still queued. A new message must not overtake them. */
-  get isBehind(): boolean {
-    return this.#waiting > 0;
+  get hasQueuedCalls(): boolean {
+    return this.#queuedCalls > 0;
   }
 
-  async #inTurn<Answer>(ask: (presence: Presence) => Promise<Answer>): Promise<Answer> {
-    this.#waiting++;
+  async #enqueue<Result>(command: (presence: Presence) => Promise<Result>): Promise<Result> {
+    this.#queuedCalls++;
     try {
-      return ask(await this.#presence()); // eslint-disable-line @typescript-eslint/return-await -- the turn ends with the call
+      return command(await this.#presence()); // eslint-disable-line @typescript-eslint/return-await -- the turn ends with the call
     } finally {
-      this.#waiting--;
+      this.#queuedCalls--;
     }
   }
 
@@ -50,7 +50,7 @@ export class Topics {
   }
 
   #listen(topic: string): Promise<Ending> {
-    const subscription = this.#inTurn((presence) =>
+    const subscription = this.#enqueue((presence) =>
       presence.subscribe(topic, (message) => {
         // Ignore a subscription that was replaced while pending, or each message would be delivered twice.
         if (this.#subscriptions.get(topic) === subscription) this.#deliver(topic, message);
@@ -71,37 +71,37 @@ export class Topics {
       // Not JSON, so another application sent it. `RedisPresence` ignores it too.
       return;
     }
-    for (const callback of this.#callbacks.listeners(topic) as Callback[]) callUser(() => callback(data));
+    for (const callback of this.#callbacks.listeners(topic) as Callback[]) invokeCallback(() => callback(data));
   }
 
   async publish(topic: string, data: unknown, since = Date.now()): Promise<void> {
     // Encode before awaiting, because the caller may mutate the data.
     const message = encode(data);
-    const subscribers = await this.#inTurn((presence) => presence.publish(topic, message));
-    if (subscribers === 0) this.#unheard(topic, data, since);
+    const subscribers = await this.#enqueue((presence) => presence.publish(topic, message));
+    if (subscribers === 0) this.#retryOrFail(topic, data, since);
   }
 
   publishNow(presence: Presence, topic: string, data: unknown): void {
-    const isUnheard = commonest.publish(presence.handle, topic, encode(data)) === 0;
-    if (isUnheard && Array.isArray(data)) queueMicrotask(() => this.#unheard(topic, data, Date.now()));
+    const hasNoSubscriber = fastPaths.publish(presence.handle, topic, encode(data)) === 0;
+    if (hasNoSubscriber && Array.isArray(data)) queueMicrotask(() => this.#retryOrFail(topic, data, Date.now()));
   }
 
   /** Retries, then fails, a request with no subscriber, so that no player waits for a dead process or room. */
-  #unheard(topic: string, data: unknown, since: number): void {
-    const request = requestIn(topic, data);
-    if (!request || this.#callbacks.listenerCount(request.answer) === 0) return;
-    if (Date.now() - since >= request.patience) this.#deliver(request.answer, UNANSWERED);
-    else setTimeout(() => void this.publish(topic, data, since).catch(() => undefined), AGAIN);
+  #retryOrFail(topic: string, data: unknown, since: number): void {
+    const request = parseRequest(topic, data);
+    if (!request || this.#callbacks.listenerCount(request.replyTopic) === 0) return;
+    if (Date.now() - since >= request.timeout) this.#deliver(request.replyTopic, TIMEOUT_REPLY);
+    else setTimeout(() => void this.publish(topic, data, since).catch(() => undefined), RETRY_INTERVAL_MS);
   }
 
   /** Removes a callback, or all of the topic's callbacks in this process if none is given. */
   async remove(topic: string, callback?: Callback): Promise<void> {
     if (callback) this.#callbacks.removeListener(topic, callback);
     else this.#callbacks.removeAllListeners(topic);
-    if (this.#callbacks.listenerCount(topic) === 0) await this.#forget(topic);
+    if (this.#callbacks.listenerCount(topic) === 0) await this.#unsubscribe(topic);
   }
 
-  async #forget(topic: string): Promise<void> {
+  async #unsubscribe(topic: string): Promise<void> {
     const subscription = this.#subscriptions.get(topic);
     this.#subscriptions.delete(topic);
     // A failed subscription has already reported its error to its callers.
@@ -111,6 +111,6 @@ export class Topics {
   /** Ends all subscriptions. */
   removeAll(): void {
     this.#callbacks.removeAllListeners();
-    for (const topic of this.#subscriptions.keys()) void this.#forget(topic);
+    for (const topic of this.#subscriptions.keys()) void this.#unsubscribe(topic);
   }
 }

@@ -1,13 +1,13 @@
 // Warnings for failures that would otherwise go unnoticed, because Colyseus does not await the result.
 
 /** Errors already reported. One error may pass through several promises. */
-const told = new WeakSet<Error>();
+const reported = new WeakSet<Error>();
 
-export function warn(what: string, why?: unknown): void {
-  if (!(why instanceof Error)) {
-    process.emitWarning(what, "HeadcountWarning");
-  } else if (!told.has(why)) {
-    told.add(why);
-    process.emitWarning(`${what}: ${why.message}`, "HeadcountWarning");
+export function warn(message: string, cause?: unknown): void {
+  if (!(cause instanceof Error)) {
+    process.emitWarning(message, "HeadcountWarning");
+  } else if (!reported.has(cause)) {
+    reported.add(cause);
+    process.emitWarning(`${message}: ${cause.message}`, "HeadcountWarning");
   }
 }

@@ -3,29 +3,30 @@ import { randomUUID } from "node:crypto";
 
 import { type BroadcastOptions, Adapter, ClusterAdapter, type ClusterMessage, type ClusterResponse, MessageType, type Room, type Session, type SocketId } from "socket.io-adapter";
 
-import { type HeadcountError, callUser } from "../mail.js";
+import { invokeCallback } from "../dispatcher.js";
+import type { HeadcountError } from "../errors.js";
 import type { Node, NodeSource } from "../node.js";
-import { decode, decodeOrNothing, encode } from "./codec.js";
-import type { Emitted } from "./emitter.js";
+import { decode, tryDecode, encode } from "./codec.js";
+import type { EmitRequest } from "./emitter.js";
 import { checkEvent, checkServerEvent } from "./events.js";
-import { Fleet } from "./fleet.js";
-import { type Broadcast, type Envelope, GREETING, type Message, type Options, type Packet, type Stay, type Unaddressed, isPlain, read } from "./messages.js";
-import { RoomMap, RoomSet, formIn } from "./names.js";
+import { Membership } from "./membership.js";
+import { type Broadcast, type Envelope, GREETING, type Message, type Options, type Packet, type RoomInterval, type Unaddressed, isPlainBroadcast, decodeEnvelope } from "./messages.js";
+import { RoomMap, RoomSet, storedForm } from "./room-names.js";
+import { SendBuffer } from "./send-buffer.js";
 import { Servers } from "./servers.js";
-import { type Persisted, Sessions } from "./sessions.js";
-import { type AdapterOptions, Shared } from "./shared.js";
+import { type StoredSession, Sessions } from "./sessions.js";
+import { type AdapterOptions, SharedNode } from "./shared.js";
 import type { SocketListener } from "./sockets.js";
-import { Waiting } from "./waiting.js";
-import { attempt, warn, why } from "./warnings.js";
+import { tryOrWarn, warn, firstLine } from "./warnings.js";
 
 /** The Socket.IO packet type of an event. */
 const EVENT = 2;
 
 /** The default timeout for replies from other servers, in milliseconds. */
-const WITHIN = 5_000;
+const DEFAULT_REQUEST_TIMEOUT_MS = 5_000;
 
 /** The timeout for greetings and recovery requests, in milliseconds. It is short because a client is waiting. */
-const TO_HELP = 1_000;
+const RECOVERY_TIMEOUT_MS = 1_000;
 
 /** A Socket.IO socket. */
 interface Client {
@@ -46,22 +47,22 @@ interface Namespace {
   _onServerSideEmit(event: unknown[]): void;
 }
 
-const inJson = ({ rooms, except, flags }: BroadcastOptions): Options => ({ rooms: [...rooms], except: [...(except ?? [])], flags: flags ?? {} });
+const toJson = ({ rooms, except, flags }: BroadcastOptions): Options => ({ rooms: [...rooms], except: [...(except ?? [])], flags: flags ?? {} });
 const fromJson = ({ rooms, except, flags }: Options): BroadcastOptions => ({ rooms: new Set(rooms), except: new Set(except), flags });
 
 /** The socket details that a server reports. */
-interface Details {
+interface SocketDetails {
   data: unknown;
 }
 
 /** Prepares socket details for other servers, omitting `data` if it cannot be serialized as JSON. */
-function inWords(socket: unknown): unknown {
+function toSerializable(socket: unknown): unknown {
   try {
-    encode((socket as Details).data ?? null);
+    encode((socket as SocketDetails).data ?? null);
     return socket;
   } catch (error) {
-    warn(new Error(`other servers hear of a socket without its \`socket.data\`, because that is no JSON: ${why(error)}`));
-    return { ...(socket as Details), data: {} };
+    warn(new Error(`a socket is reported to other servers without its \`socket.data\`, which cannot be serialized as JSON: ${firstLine(error)}`));
+    return { ...(socket as SocketDetails), data: {} };
   }
 }
 
@@ -75,7 +76,7 @@ function inWords(socket: unknown): unknown {
  * It starts a node with the given options, or uses an existing node, which the caller must then shut down.
  */
 export function createAdapter(source: NodeSource = {}, options: AdapterOptions = {}): (namespace: unknown) => HeadcountAdapter {
-  const shared = new Shared(source, options);
+  const shared = new SharedNode(source, options);
   // Socket.IO calls this with `new`, so it cannot be an arrow function.
   return function (namespace) {
     return new HeadcountAdapter(namespace as Namespace, shared);
@@ -84,22 +85,22 @@ export function createAdapter(source: NodeSource = {}, options: AdapterOptions =
 
 export class HeadcountAdapter extends ClusterAdapter {
   readonly #namespace: Namespace;
-  readonly #shared: Shared;
+  readonly #shared: SharedNode;
   readonly #servers = new Servers();
   /** Present if connection state recovery is enabled. */
   readonly #sessions?: Sessions;
   /** Resolves once the other servers know this one. Undefined until the node is ready. */
   #joining: Promise<void> | undefined;
-  #waiting: Waiting | undefined = new Waiting();
-  #fleet: Fleet | undefined;
+  #sendBuffer: SendBuffer | undefined = new SendBuffer();
+  #membership: Membership | undefined;
   #isClosed = false;
   /** Identifies this run of the server. It changes at every restart. */
-  readonly #life = randomUUID().slice(0, 8);
+  readonly #runId = randomUUID().slice(0, 8);
   /** The number of recoverable packets that this server has sent. */
-  #sent = 0;
+  #sequence = 0;
 
   /** @internal */
-  constructor(namespace: Namespace, shared: Shared) {
+  constructor(namespace: Namespace, shared: SharedNode) {
     super(namespace);
     this.rooms = new RoomMap();
     this.#namespace = namespace;
@@ -107,14 +108,14 @@ export class HeadcountAdapter extends ClusterAdapter {
     const { connectionStateRecovery, pingInterval = 25_000, pingTimeout = 20_000 } = namespace.server.opts;
     if (connectionStateRecovery) {
       this.#sessions = new Sessions(namespace.name, connectionStateRecovery.maxDisconnectionDuration ?? 120_000, pingInterval + pingTimeout);
-      this.#sessions.packets.hear(this.#life, 0, 0);
+      this.#sessions.packets.observe(this.#runId, 0, 0);
     }
     shared.join();
     if (shared.ready) this.#joining = this.#join(shared.ready);
     else void this.#start();
     // Delay connections until the join completes, so that a connected client receives what any server sends.
     namespace.use((_, next) => {
-      if (!this.#joining || !this.#waiting) next();
+      if (!this.#joining || !this.#sendBuffer) next();
       else void this.#joining.then(next);
     });
   }
@@ -132,59 +133,59 @@ export class HeadcountAdapter extends ClusterAdapter {
   async #join(node: Node): Promise<void> {
     const { name } = this.#namespace;
     try {
-      const fleet = await Fleet.join(node, name, this.#life, this.#servers, {
-        message: (bytes) => this.#hear(bytes),
-        toEmit: (bytes) => this.#emitFor(decode(bytes) as Emitted),
-        emitted: (bytes) => this.#hearEmitter(bytes),
-        lost: () => this.#lose(),
-        came: (server) => this.#greet([server]),
-        left: (server) => this.#sessions?.packets.leave(this.#servers.others.get(server)?.life ?? ""),
+      const membership = await Membership.join(node, name, this.#runId, this.#servers, {
+        message: (bytes) => this.#receive(bytes),
+        emitRequested: (bytes) => this.#broadcastForEmitter(decode(bytes) as EmitRequest),
+        serverEvent: (bytes) => this.#receiveEmitterEvent(bytes),
+        lost: () => this.#handleLoss(),
+        joined: (server) => this.#greet([server]),
+        left: (server) => this.#sessions?.packets.leave(this.#servers.others.get(server)?.runId ?? ""),
       });
       if (this.#isClosed) {
-        await fleet.leave();
+        await membership.leave();
         return;
       }
       // The id by which other servers address this one.
-      Object.defineProperty(this, "uid", { value: fleet.id });
-      this.#fleet = fleet;
-      for (const [id, joined] of this.sids) attempt(() => fleet.sockets.join(id, joined, this.#listener(id)));
-      for (const message of this.#waiting?.take() ?? []) attempt(() => this.#sendLate(message, fleet));
+      Object.defineProperty(this, "uid", { value: membership.id });
+      this.#membership = membership;
+      for (const [id, joined] of this.sids) tryOrWarn(() => membership.sockets.join(id, joined, this.#listener(id)));
+      for (const message of this.#sendBuffer?.take() ?? []) tryOrWarn(() => this.#sendBuffered(message, membership));
       // Once they have replied, everything that they send reaches this server.
-      await this.#servers.ask(() => this.#greet([...this.#servers.others.keys()]), TO_HELP, GREETING);
+      await this.#servers.request(() => this.#greet([...this.#servers.others.keys()]), RECOVERY_TIMEOUT_MS, GREETING);
     } catch (error) {
       // Continue alone in this namespace. A client may have chosen a namespace name that is not a valid key.
       warn(error as Error);
     } finally {
-      this.#waiting = undefined;
+      this.#sendBuffer = undefined;
     }
   }
 
   /** Sends a message that was buffered before this server had its id. */
-  #sendLate(waiting: Buffer, fleet: Fleet): void {
-    const [life, number, message] = decode(waiting) as [string, number, ClusterMessage];
+  #sendBuffered(buffered: Buffer, membership: Membership): void {
+    const [runId, sequence, message] = decode(buffered) as [string, number, ClusterMessage];
     message.uid = this.uid;
-    this.#send(encode([life, number, message, 1] satisfies Envelope), message, fleet);
+    this.#send(encode([runId, sequence, message, 1] satisfies Envelope), message, membership);
   }
 
   /**
    * Sends the current offset to new servers, so that they know which packets they lack. They receive all later ones.
    */
   #greet(servers: string[]): void {
-    const { place = "", knowsAll = false } = this.#sessions?.packets ?? {};
-    this.#tell(servers, { type: "greeting", data: { requestId: GREETING, place, knowsAll } });
+    const { offset = "", knowsAll = false } = this.#sessions?.packets ?? {};
+    this.#sendTo(servers, { type: "greeting", data: { requestId: GREETING, place: offset, knowsAll } });
   }
 
-  #lose(): void {
+  #handleLoss(): void {
     if (!this.#sessions) return;
-    this.#sessions.packets.lose();
-    this.#tell([...this.#servers.others.keys()], { type: "lost", data: {} });
+    this.#sessions.packets.markLoss();
+    this.#sendTo([...this.#servers.others.keys()], { type: "lost", data: {} });
   }
 
   /** Handles operations on a socket from Rust servers and emitters. */
   #listener(id: SocketId): SocketListener {
     const socket = (): Client | undefined => this.#namespace.sockets.get(id);
     return {
-      event: (event) => attempt(() => {
+      event: (event) => tryOrWarn(() => {
         checkEvent(event);
         socket()?.emit(...event);
       }),
@@ -199,9 +200,9 @@ export class HeadcountAdapter extends ClusterAdapter {
   override async close(): Promise<void> {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    const fleet = this.#fleet;
-    this.#fleet = this.#waiting = undefined;
-    await fleet?.leave();
+    const membership = this.#membership;
+    this.#membership = this.#sendBuffer = undefined;
+    await membership?.leave();
     await this.#shared.leave();
   }
 
@@ -214,8 +215,8 @@ export class HeadcountAdapter extends ClusterAdapter {
   /** Resolves with the rooms of all servers, including each socket's own room. */
   async allRooms(): Promise<Set<Room>> {
     await this.#joining;
-    const everywhere = this.#fleet?.sockets.all() ?? [];
-    return new RoomSet([...this.rooms.keys(), ...everywhere.filter((room) => !this.rooms.has(room))]);
+    const clusterRooms = this.#membership?.sockets.all() ?? [];
+    return new RoomSet([...this.rooms.keys(), ...clusterRooms.filter((room) => !this.rooms.has(room))]);
   }
 
   // ---- local sockets, registered with all nodes
@@ -225,50 +226,50 @@ export class HeadcountAdapter extends ClusterAdapter {
     this.#sessions?.join(id, [...rooms].filter((room) => !joined?.has(room)));
     // If the socket is now connected, send it the packets that arrived since its session was restored.
     const socket = this.#namespace.sockets.get(id);
-    if (socket) for (const data of this.#sessions?.sinceRestored(id) ?? []) socket.packet({ type: EVENT, data });
+    if (socket) for (const data of this.#sessions?.takeSinceRestore(id) ?? []) socket.packet({ type: EVENT, data });
     void super.addAll(id, rooms);
-    attempt(() => this.#fleet?.sockets.join(id, rooms, this.#listener(id)));
+    tryOrWarn(() => this.#membership?.sockets.join(id, rooms, this.#listener(id)));
   }
 
   override del(id: SocketId, room: Room): void {
     const joined = this.sids.get(id);
-    const name = joined ? formIn(joined, room) : room;
+    const name = joined ? storedForm(joined, room) : room;
     this.#sessions?.leave(id, name);
     void super.del(id, name);
-    attempt(() => this.#fleet?.sockets.leave(id, name));
+    tryOrWarn(() => this.#membership?.sockets.leave(id, name));
   }
 
   override delAll(id: SocketId): void {
     super.delAll(id);
     this.#sessions?.end(id);
-    this.#fleet?.sockets.disconnect(id);
+    this.#membership?.sockets.disconnect(id);
   }
 
   // ---- cluster-wide operations, applied locally at once so that they stay ordered with the application's next calls
 
   override broadcast(packet: Packet, opts: BroadcastOptions): Promise<void> {
-    if (this.#isKept(packet, opts)) this.#sent++;
-    const message: Broadcast = { type: MessageType.BROADCAST, uid: this.uid, nsp: this.#namespace.name, data: { packet, opts: inJson(opts) } };
+    if (this.#isRecoverable(packet, opts)) this.#sequence++;
+    const message: Broadcast = { type: MessageType.BROADCAST, uid: this.uid, nsp: this.#namespace.name, data: { packet, opts: toJson(opts) } };
     // A packet with an id is for a single local client.
     const sent = opts.flags?.local || packet.id !== undefined ? undefined : this.#publish(message);
-    Adapter.prototype.broadcast.call(this, this.#placed(packet, opts, this.#life, this.#sent, sent), opts);
+    Adapter.prototype.broadcast.call(this, this.#withOffset(packet, opts, this.#runId, this.#sequence, sent), opts);
     return Promise.resolve();
   }
 
   override addSockets(opts: BroadcastOptions, rooms: Room[]): Promise<void> {
-    this.#publishUnlessLocal(opts, { type: MessageType.SOCKETS_JOIN, data: { opts: inJson(opts), rooms } });
+    this.#publishUnlessLocal(opts, { type: MessageType.SOCKETS_JOIN, data: { opts: toJson(opts), rooms } });
     Adapter.prototype.addSockets.call(this, opts, rooms);
     return Promise.resolve();
   }
 
   override delSockets(opts: BroadcastOptions, rooms: Room[]): Promise<void> {
-    this.#publishUnlessLocal(opts, { type: MessageType.SOCKETS_LEAVE, data: { opts: inJson(opts), rooms } });
+    this.#publishUnlessLocal(opts, { type: MessageType.SOCKETS_LEAVE, data: { opts: toJson(opts), rooms } });
     Adapter.prototype.delSockets.call(this, opts, rooms);
     return Promise.resolve();
   }
 
   override disconnectSockets(opts: BroadcastOptions, close: boolean): Promise<void> {
-    this.#publishUnlessLocal(opts, { type: MessageType.DISCONNECT_SOCKETS, data: { opts: inJson(opts), close } });
+    this.#publishUnlessLocal(opts, { type: MessageType.DISCONNECT_SOCKETS, data: { opts: toJson(opts), close } });
     Adapter.prototype.disconnectSockets.call(this, opts, close);
     return Promise.resolve();
   }
@@ -278,16 +279,16 @@ export class HeadcountAdapter extends ClusterAdapter {
   }
 
   /** Whether this packet is kept for connection state recovery. */
-  #isKept({ type, id }: Packet, { flags }: BroadcastOptions): boolean {
+  #isRecoverable({ type, id }: Packet, { flags }: BroadcastOptions): boolean {
     return this.#sessions !== undefined && type === EVENT && id === undefined && !flags?.volatile && !flags?.local;
   }
 
   /** Appends the offset after this packet to an event. Clients send the offset back when they reconnect. */
-  #placed(packet: Packet, opts: BroadcastOptions, life: string, number: number, message: Buffer | undefined): Packet {
+  #withOffset(packet: Packet, opts: BroadcastOptions, runId: string, sequence: number, message: Buffer | undefined): Packet {
     if (!this.#sessions || packet.type !== EVENT || packet.id !== undefined) return packet;
     const { packets } = this.#sessions;
-    const place = message && this.#isKept(packet, opts) ? packets.keep(life, number, opts, message) : packets.place;
-    return { ...packet, data: [...packet.data, place] };
+    const offset = message && this.#isRecoverable(packet, opts) ? packets.append(runId, sequence, opts, message) : packets.offset;
+    return { ...packet, data: [...packet.data, offset] };
   }
 
   // ---- messages between servers
@@ -300,93 +301,93 @@ export class HeadcountAdapter extends ClusterAdapter {
   /** Sends a message to the relevant servers. Returns its encoded form, unless it could not be encoded. */
   #publish(message: ClusterMessage): Buffer | undefined {
     let encoded: Buffer | undefined;
-    attempt(() => {
-      const envelope: Envelope = [this.#life, this.#sent, message, 1];
+    tryOrWarn(() => {
+      const envelope: Envelope = [this.#runId, this.#sequence, message, 1];
       encoded = encode(envelope);
-      if (this.#fleet) this.#send(encoded, message, this.#fleet);
-      else if (!(isPlain(message) && message.data.opts.flags.volatile)) this.#waiting?.add(encoded);
+      if (this.#membership) this.#send(encoded, message, this.#membership);
+      else if (!(isPlainBroadcast(message) && message.data.opts.flags.volatile)) this.#sendBuffer?.add(encoded);
     });
     return encoded;
   }
 
-  #send(encoded: Buffer, message: ClusterMessage, fleet: Fleet): void {
+  #send(encoded: Buffer, message: ClusterMessage, membership: Membership): void {
     let recipients = [...this.#servers.others];
-    if (isPlain(message)) {
+    if (isPlainBroadcast(message)) {
       const { rooms, except } = message.data.opts;
-      const nodes = fleet.sockets.nodesWith(rooms);
-      const inRust = nodes.filter((name) => !recipients.some(([, { node }]) => node === name));
-      if (inRust.length > 0) fleet.sockets.send(inRust, rooms, except, (message.data.packet as Packet).data);
+      const nodes = membership.sockets.nodesWith(rooms);
+      const rustNodes = nodes.filter((name) => !recipients.some(([, { node }]) => node === name));
+      if (rustNodes.length > 0) membership.sockets.send(rustNodes, rooms, except, (message.data.packet as Packet).data);
       // With recovery enabled, every server needs the packet for replay, even if it has no client in the room.
-      if (this.#shared.options.toMembersOnly && !this.#sessions) recipients = recipients.filter(([, { node }]) => node === fleet.place || nodes.includes(node));
+      if (this.#shared.options.toMembersOnly && !this.#sessions) recipients = recipients.filter(([, { node }]) => node === membership.nodeName || nodes.includes(node));
     }
-    for (const [server] of recipients) fleet.send(server, encoded);
+    for (const [server] of recipients) membership.send(server, encoded);
   }
 
   /** Sends a message to these servers. */
-  #tell(servers: string[], message: Unaddressed): void {
-    const fleet = this.#fleet;
-    if (!fleet || servers.length === 0) return;
-    attempt(() => {
-      const encoded = encode([this.#life, this.#sent, { ...message, uid: this.uid, nsp: this.#namespace.name }, 1] satisfies Envelope);
-      for (const server of servers) fleet.send(server, encoded);
+  #sendTo(servers: string[], message: Unaddressed): void {
+    const membership = this.#membership;
+    if (!membership || servers.length === 0) return;
+    tryOrWarn(() => {
+      const encoded = encode([this.#runId, this.#sequence, { ...message, uid: this.uid, nsp: this.#namespace.name }, 1] satisfies Envelope);
+      for (const server of servers) membership.send(server, encoded);
     });
   }
 
   protected override doPublishResponse(server: string, response: ClusterResponse): Promise<void> {
-    if (response.type === MessageType.FETCH_SOCKETS_RESPONSE) response.data.sockets = response.data.sockets.map(inWords);
-    this.#tell([server], response);
+    if (response.type === MessageType.FETCH_SOCKETS_RESPONSE) response.data.sockets = response.data.sockets.map(toSerializable);
+    this.#sendTo([server], response);
     return Promise.resolve();
   }
 
-  #hear(bytes: Buffer): void {
-    attempt(() => {
-      const [life, number, message, countsPackets] = read(bytes);
+  #receive(bytes: Buffer): void {
+    tryOrWarn(() => {
+      const [runId, sequence, message, countsPackets] = decodeEnvelope(bytes);
       if (message.nsp !== this.#namespace.name) return;
-      this.#recognize(message.uid, life, countsPackets === 1);
-      if (isPlain(message)) this.#hearPacket(message, life, number, countsPackets ? 0 : 1, bytes);
+      this.#trackRun(message.uid, runId, countsPackets === 1);
+      if (isPlainBroadcast(message)) this.#receiveBroadcast(message, runId, sequence, countsPackets ? 0 : 1, bytes);
       else {
         // Version 0.1.1 servers number every message except replies.
-        if (countsPackets || number > 0) this.#sessions?.packets.hear(life, number, countsPackets ? 0 : 1);
-        this.#hearOther(message);
+        if (countsPackets || sequence > 0) this.#sessions?.packets.observe(runId, sequence, countsPackets ? 0 : 1);
+        this.#receiveControl(message);
       }
     });
   }
 
-  #recognize(name: string, life: string, helps: boolean): void {
+  #trackRun(name: string, runId: string, supportsRecovery: boolean): void {
     const server = this.#servers.others.get(name);
     if (!server) return;
-    const before = server.life;
-    Object.assign(server, { life, helps });
-    if (before === undefined || before === life) return;
+    const previous = server.runId;
+    Object.assign(server, { runId, supportsRecovery });
+    if (previous === undefined || previous === runId) return;
     // The server crashed and restarted before its failure was detected.
-    this.#sessions?.packets.leave(before);
+    this.#sessions?.packets.leave(previous);
     this.#greet([name]);
   }
 
-  #hearPacket({ data }: Broadcast, life: string, number: number, counted: 0 | 1, bytes: Buffer): void {
+  #receiveBroadcast({ data }: Broadcast, runId: string, sequence: number, counted: 0 | 1, bytes: Buffer): void {
     const [packet, opts] = [data.packet as Packet, fromJson(data.opts)];
     checkEvent(packet.data);
-    if (!this.#isKept(packet, opts)) this.#sessions?.packets.hear(life, number, counted);
-    Adapter.prototype.broadcast.call(this, this.#placed(packet, opts, life, number, bytes), opts);
+    if (!this.#isRecoverable(packet, opts)) this.#sessions?.packets.observe(runId, sequence, counted);
+    Adapter.prototype.broadcast.call(this, this.#withOffset(packet, opts, runId, sequence, bytes), opts);
   }
 
-  #hearOther(message: Message): void {
+  #receiveControl(message: Message): void {
     switch (message.type) {
       case "greeting":
-        this.#sessions?.packets.learn(message.data.place, message.data.knowsAll);
-        this.#servers.hear(message);
+        this.#sessions?.packets.mergeOffset(message.data.place, message.data.knowsAll);
+        this.#servers.receive(message);
         return;
       case "lost":
         this.#greet([message.uid]);
         return;
       case "missed": {
-        const { requestId, after, until, stays } = message.data;
-        const packets = this.#sessions?.packets.between(after, until, stays) ?? null;
-        this.#tell([message.uid], { type: "missed-answer", data: { requestId, packets } });
+        const { requestId, after, until, stays: intervals } = message.data;
+        const packets = this.#sessions?.packets.between(after, until, intervals) ?? null;
+        this.#sendTo([message.uid], { type: "missed-answer", data: { requestId, packets } });
         return;
       }
       case "missed-answer":
-        this.#servers.hear(message);
+        this.#servers.receive(message);
         return;
       case MessageType.BROADCAST:
         checkEvent((message.data as { packet: Packet }).packet.data);
@@ -398,49 +399,49 @@ export class HeadcountAdapter extends ClusterAdapter {
       default:
     }
     // Exceptions from the application's handlers are rethrown to the application.
-    callUser(() => this.onMessage(message as ClusterMessage));
+    invokeCallback(() => this.onMessage(message as ClusterMessage));
   }
 
   /** Rejects an event that would crash this server. */
   #checkServerEvent(event: unknown[]): void {
     checkServerEvent(event);
-    if (event[0] === "error" && this.#namespace.listenerCount("error") === 0) throw new Error(`another program has sent an event "error" that nobody handles here: ${String(event[1])}`);
+    if (event[0] === "error" && this.#namespace.listenerCount("error") === 0) throw new Error(`ignored a server-side "error" event from another process; add an "error" listener to handle it: ${String(event[1])}`);
   }
 
   /** Broadcasts an event on behalf of an emitter, so that it is also kept for recovery. */
-  #emitFor({ rooms, except, isVolatile, event }: Emitted): void {
+  #broadcastForEmitter({ rooms, except, isVolatile, event }: EmitRequest): void {
     const data = decode(event as Buffer) as unknown[];
     checkEvent(data);
     void this.broadcast({ type: EVENT, data }, fromJson({ rooms, except, flags: isVolatile ? { volatile: true } : {} }));
   }
 
-  #hearEmitter(bytes: Buffer): void {
-    attempt(() => {
-      const event = decodeOrNothing(bytes);
-      if (!Array.isArray(event)) throw new Error("an event that no emitter can have sent was ignored");
+  #receiveEmitterEvent(bytes: Buffer): void {
+    tryOrWarn(() => {
+      const event = tryDecode(bytes);
+      if (!Array.isArray(event)) throw new Error("ignored a malformed emitter event; check that no other application publishes to headcount:socket.io topics");
       this.#checkServerEvent(event);
-      callUser(() => this.#namespace._onServerSideEmit(event));
+      invokeCallback(() => this.#namespace._onServerSideEmit(event));
     });
   }
 
   protected override onResponse(response: ClusterResponse): void {
-    if (!this.#servers.hear(response)) super.onResponse(response);
+    if (!this.#servers.receive(response)) super.onResponse(response);
   }
 
   // ---- requests to all servers
 
-  get #within(): number {
-    return this.#shared.options.requestsTimeout ?? WITHIN;
+  get #requestTimeout(): number {
+    return this.#shared.options.requestsTimeout ?? DEFAULT_REQUEST_TIMEOUT_MS;
   }
 
   override async fetchSockets(opts: BroadcastOptions): Promise<unknown[]> {
-    const here = (await Adapter.prototype.fetchSockets.call(this, opts)) as unknown[];
-    if (opts.flags?.local) return here;
+    const local = (await Adapter.prototype.fetchSockets.call(this, opts)) as unknown[];
+    if (opts.flags?.local) return local;
     await this.#joining;
-    const send = (requestId: string): void => this.publish({ type: MessageType.FETCH_SOCKETS, data: { opts: inJson(opts), requestId } });
-    const { answers, missing } = await this.#servers.ask(send, opts.flags?.timeout ?? this.#within);
-    if (missing > 0) throw new Error(`${String(missing)} servers have not told their sockets in time`);
-    return here.concat(...answers.map((answer) => (answer.data as { sockets: unknown[] }).sockets));
+    const send = (requestId: string): void => this.publish({ type: MessageType.FETCH_SOCKETS, data: { opts: toJson(opts), requestId } });
+    const { replies, missing } = await this.#servers.request(send, opts.flags?.timeout ?? this.#requestTimeout);
+    if (missing > 0) throw new Error(`fetchSockets timed out: ${String(missing)} servers did not reply; retry, or raise requestsTimeout`);
+    return local.concat(...replies.map((reply) => (reply.data as { sockets: unknown[] }).sockets));
   }
 
   override async serverSideEmit(packet: unknown[]): Promise<void> {
@@ -452,34 +453,34 @@ export class HeadcountAdapter extends ClusterAdapter {
     await this.#joining;
     const event = packet.slice(0, -1);
     const send = (requestId: string): void => this.publish({ type: MessageType.SERVER_SIDE_EMIT, data: { requestId, packet: event } });
-    const { answers, missing } = await this.#servers.ask(send, this.#within);
-    const replies = answers.map((answer) => (answer.data as { packet: unknown }).packet);
-    (callback as (error: Error | null, replies: unknown[]) => void)(missing > 0 ? new Error(`${String(missing)} servers have not replied in time`) : null, replies);
+    const { replies, missing } = await this.#servers.request(send, this.#requestTimeout);
+    const responses = replies.map((reply) => (reply.data as { packet: unknown }).packet);
+    (callback as (error: Error | null, responses: unknown[]) => void)(missing > 0 ? new Error(`serverSideEmit timed out: ${String(missing)} servers did not reply; check that their handlers acknowledge, or raise requestsTimeout`) : null, responses);
   }
 
   // ---- connection state recovery
 
-  override persistSession(session: Persisted): void {
-    if (this.#fleet) this.#sessions?.persist(session, this.#fleet.node.presence);
+  override persistSession(session: StoredSession): void {
+    if (this.#membership) this.#sessions?.persist(session, this.#membership.node.presence);
   }
 
   override async restoreSession(pid: string, offset: string): Promise<Session> {
     await this.#joining;
-    const { presence } = this.#fleet?.node ?? {};
-    const session = presence && (await this.#sessions?.restore(pid, offset, presence, (...between) => this.#askFor(...between)));
+    const { presence } = this.#membership?.node ?? {};
+    const session = presence && (await this.#sessions?.restore(pid, offset, presence, (...between) => this.#requestMissed(...between)));
     // Socket.IO treats null as "start a new session", although its types do not allow it.
     return (session ?? null) as unknown as Session;
   }
 
   /** Asks the other servers in turn for the packets that a client has missed. */
-  async #askFor(after: string, until: string, stays: Stay[]): Promise<unknown[][] | undefined> {
+  async #requestMissed(after: string, until: string, intervals: RoomInterval[]): Promise<unknown[][] | undefined> {
     // Make two passes, because a packet may still be in flight to the first servers.
     for (const [name, server] of [...this.#servers.others, ...this.#servers.others]) {
-      if (server.helps === false) continue;
-      const send = (requestId: string): void => this.#tell([name], { type: "missed", data: { requestId, after, until, stays } });
-      const { answers: [answer] } = await this.#servers.ask(send, TO_HELP, undefined, [name]);
-      if (answer?.type !== "missed-answer") server.helps = false;
-      else if (answer.data.packets) return answer.data.packets;
+      if (server.supportsRecovery === false) continue;
+      const send = (requestId: string): void => this.#sendTo([name], { type: "missed", data: { requestId, after, until, stays: intervals } });
+      const { replies: [reply] } = await this.#servers.request(send, RECOVERY_TIMEOUT_MS, undefined, [name]);
+      if (reply?.type !== "missed-answer") server.supportsRecovery = false;
+      else if (reply.data.packets) return reply.data.packets;
     }
     return undefined;
   }

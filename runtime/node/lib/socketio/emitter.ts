@@ -1,17 +1,18 @@
 // Socket.IO emitter: sends to the sockets of all servers from a process that is not a server.
 import { setTimeout } from "node:timers/promises";
 
-import { type HeadcountError, Mail, failure, nextAddress } from "../mail.js";
-import { type Piece, native } from "../native.js";
+import { Dispatcher, nextCallId } from "../dispatcher.js";
+import { type HeadcountError, createError } from "../errors.js";
+import { type NativeValue, native } from "../native.js";
 import type { Room, SocketInfo } from "../rooms.js";
 import { encode } from "./codec.js";
 import { checkEvent, checkServerEvent } from "./events.js";
-import { forEmitters, ofEmitters } from "./fleet.js";
+import { emitRequestName, emitterTopic } from "./membership.js";
 import { warn } from "./warnings.js";
 
 /** How long to retry connecting, in milliseconds. A worker may start before any of the servers. */
-const TO_CONNECT = 10_000;
-const PAUSE = 200;
+const CONNECT_TIMEOUT_MS = 10_000;
+const RETRY_INTERVAL_MS = 200;
 
 export interface EmitterOptions {
   /**
@@ -26,7 +27,7 @@ export interface EmitterOptions {
 }
 
 /** An event that a server broadcasts on behalf of an emitter. `event` is encoded. */
-export interface Emitted {
+export interface EmitRequest {
   rooms: string[];
   except: string[];
   isVolatile: boolean;
@@ -34,19 +35,19 @@ export interface Emitted {
 }
 
 /** Runs an operation that most callers do not await. A failure emits a warning instead of crashing the process. */
-function told<Answer>(work: () => Promise<Answer>): Promise<Answer> {
-  const answer = work();
-  answer.catch((error: unknown) => warn(error as HeadcountError));
-  return answer;
+function warnOnFailure<Result>(work: () => Promise<Result>): Promise<Result> {
+  const result = work();
+  result.catch((error: unknown) => warn(error as HeadcountError));
+  return result;
 }
 
 interface Connection {
-  number: number;
-  mail: Mail;
+  handle: number;
+  dispatcher: Dispatcher;
 }
 
 /** A selection of sockets. */
-interface Choice {
+interface Target {
   namespace: string;
   rooms: string[];
   except: string[];
@@ -63,35 +64,35 @@ interface Choice {
  */
 export class Emitter {
   readonly #connection: Connection;
-  readonly #choice: Choice;
+  readonly #target: Target;
 
-  private constructor(connection: Connection, choice: Choice) {
+  private constructor(connection: Connection, target: Target) {
     this.#connection = connection;
-    this.#choice = choice;
+    this.#target = target;
   }
 
   /** Connects to one of the nodes, retrying for up to ten seconds. */
   static async connect(options: EmitterOptions): Promise<Emitter> {
     const { nodes, cluster = "headcount", key } = (options as EmitterOptions | undefined) ?? { nodes: [] };
     const addresses = [(nodes as EmitterOptions["nodes"] | undefined) ?? []].flat();
-    if (addresses.length === 0) throw failure("BADOPTION", 'an emitter needs the option `nodes`, such as { nodes: ["127.0.0.1:7946"] }');
-    const began = Date.now();
+    if (addresses.length === 0) throw createError("BADOPTION", 'an emitter requires the option `nodes`, such as { nodes: ["127.0.0.1:7946"] }');
+    const startedAt = Date.now();
     for (;;) {
-      const [mail, call] = [new Mail("this emitter was closed"), nextAddress()];
-      const number: number = native.openEmitter(cluster, key, addresses, () => mail.deliver(native.takeForEmitter(number)), call);
+      const [dispatcher, call] = [new Dispatcher("this emitter was closed"), nextCallId()];
+      const handle: number = native.openEmitter(cluster, key, addresses, () => dispatcher.dispatch(native.takeForEmitter(handle)), call);
       try {
-        await mail.answer(call);
-        return new Emitter({ number, mail }, { namespace: "/", rooms: [], except: [], isVolatile: false });
+        await dispatcher.waitFor(call);
+        return new Emitter({ handle, dispatcher }, { namespace: "/", rooms: [], except: [], isVolatile: false });
       } catch (error) {
-        native.closeEmitter(number);
-        if (Date.now() - began >= TO_CONNECT) throw error;
+        native.closeEmitter(handle);
+        if (Date.now() - startedAt >= CONNECT_TIMEOUT_MS) throw error;
       }
-      await setTimeout(PAUSE);
+      await setTimeout(RETRY_INTERVAL_MS);
     }
   }
 
-  #with(choice: Partial<Choice>): Emitter {
-    return new Emitter(this.#connection, { ...this.#choice, ...choice });
+  #with(target: Partial<Target>): Emitter {
+    return new Emitter(this.#connection, { ...this.#target, ...target });
   }
 
   /** Returns an emitter for another namespace. */
@@ -101,7 +102,7 @@ export class Emitter {
 
   /** Selects the sockets in any of these rooms. Each socket is also in a room named by its id. */
   to(rooms: Room | Room[]): Emitter {
-    return this.#with({ rooms: this.#choice.rooms.concat([rooms].flat().map(String)) });
+    return this.#with({ rooms: this.#target.rooms.concat([rooms].flat().map(String)) });
   }
 
   /** An alias of `to`. */
@@ -111,7 +112,7 @@ export class Emitter {
 
   /** Excludes the sockets that are in any of these rooms. */
   except(rooms: Room | Room[]): Emitter {
-    return this.#with({ except: this.#choice.except.concat([rooms].flat().map(String)) });
+    return this.#with({ except: this.#target.except.concat([rooms].flat().map(String)) });
   }
 
   /** Returns an emitter whose events may be dropped by servers that cannot keep up. */
@@ -124,65 +125,65 @@ export class Emitter {
    * JSON, but may contain binary data at any depth.
    */
   emit(event: string, ...args: unknown[]): Promise<number> {
-    return told(async () => {
+    return warnOnFailure(async () => {
       checkEvent([event]);
-      const { namespace, rooms, except, isVolatile } = this.#choice;
+      const { namespace, rooms, except, isVolatile } = this.#target;
       const packet = encode([event, ...args]);
-      const message = encode({ rooms, except, isVolatile, event: packet } satisfies Emitted);
+      const message = encode({ rooms, except, isVolatile, event: packet } satisfies EmitRequest);
       // Prefer sending through a server, which keeps the event for recovery. If there is none, send it directly.
-      const isSent = (await this.#call((number, call) => native.askServer(number, forEmitters(namespace), message, call))) === 1;
-      if (isSent) return (await this.#order("count")) as number;
-      return (await this.#call((number, call) => native.emitPacket(number, namespace, rooms, except, isVolatile, packet, call))) as number;
+      const isSent = (await this.#call((handle, call) => native.askServer(handle, emitRequestName(namespace), message, call))) === 1;
+      if (isSent) return (await this.#execute("count")) as number;
+      return (await this.#call((handle, call) => native.emitPacket(handle, namespace, rooms, except, isVolatile, packet, call))) as number;
     });
   }
 
   /** Sends an event to the servers themselves, which receive it with `io.on`. */
   serverSideEmit(event: string, ...args: unknown[]): Promise<void> {
-    return told(async () => {
+    return warnOnFailure(async () => {
       checkServerEvent([event]);
-      if (typeof args.at(-1) === "function") throw failure("ERR", "servers do not answer an emitter; leave the callback out");
-      await this.#call((number, call) => native.emitToServers(number, ofEmitters(this.#choice.namespace), encode([event, ...args]), call));
+      if (typeof args.at(-1) === "function") throw createError("ERR", "an emitter does not support acknowledgements; remove the callback");
+      await this.#call((handle, call) => native.emitToServers(handle, emitterTopic(this.#target.namespace), encode([event, ...args]), call));
     });
   }
 
   socketsJoin(rooms: Room | Room[]): Promise<void> {
-    return told(async () => {
-      await this.#order("join", rooms);
+    return warnOnFailure(async () => {
+      await this.#execute("join", rooms);
     });
   }
 
   socketsLeave(rooms: Room | Room[]): Promise<void> {
-    return told(async () => {
-      await this.#order("leave", rooms);
+    return warnOnFailure(async () => {
+      await this.#execute("leave", rooms);
     });
   }
 
   /** Closes the connections of the selected sockets. */
   disconnectSockets(): Promise<void> {
-    return told(async () => {
-      await this.#order("disconnect");
+    return warnOnFailure(async () => {
+      await this.#execute("disconnect");
     });
   }
 
   async fetchSockets(): Promise<SocketInfo[]> {
-    return JSON.parse((await this.#order("fetch")) as string) as SocketInfo[];
+    return JSON.parse((await this.#execute("fetch")) as string) as SocketInfo[];
   }
 
   /** Closes the connection, which is shared with all emitters derived from this one. */
   close(): void {
-    native.closeEmitter(this.#connection.number);
-    this.#connection.mail.close();
+    native.closeEmitter(this.#connection.handle);
+    this.#connection.dispatcher.close();
   }
 
-  #order(order: string, args: Room | Room[] = []): Promise<Piece> {
-    const { namespace, rooms, except } = this.#choice;
-    return this.#call((number, call) => native.order(number, namespace, rooms, except, order, [args].flat().map(String), call));
+  #execute(operation: string, args: Room | Room[] = []): Promise<NativeValue> {
+    const { namespace, rooms, except } = this.#target;
+    return this.#call((handle, call) => native.order(handle, namespace, rooms, except, operation, [args].flat().map(String), call));
   }
 
-  #call(begin: (number: number, call: number) => void): Promise<Piece> {
-    const { number, mail } = this.#connection;
-    const call = nextAddress();
-    begin(number, call);
-    return mail.answer(call);
+  #call(start: (handle: number, call: number) => void): Promise<NativeValue> {
+    const { handle, dispatcher } = this.#connection;
+    const call = nextCallId();
+    start(handle, call);
+    return dispatcher.waitFor(call);
   }
 }

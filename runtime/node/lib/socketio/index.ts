@@ -1,4 +1,4 @@
-import "../outside.js";
+import "../bundle-check.js";
 
 export { createAdapter, type HeadcountAdapter } from "./adapter.js";
 export { Emitter, type EmitterOptions } from "./emitter.js";

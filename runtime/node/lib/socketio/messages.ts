@@ -2,7 +2,7 @@
 // others.
 import { type BroadcastFlags, type ClusterMessage, type ClusterResponse, MessageType, type Room } from "socket.io-adapter";
 
-import { decode, decodeOrNothing } from "./codec.js";
+import { decode, tryDecode } from "./codec.js";
 
 interface Addressed {
   uid: string;
@@ -13,27 +13,27 @@ interface Addressed {
  * A client's membership of a room, between two offsets. `from` is omitted if the client joined long ago, and `until` if
  * it has not left.
  */
-export interface Stay {
+export interface RoomInterval {
   room: Room | number;
   from?: string;
   until?: string;
 }
 
-/** Sends the current offset to a new server, so that it knows which packets it lacks. */
+/** Sends the current offset (`place`) to a new server, so that it knows which packets it lacks. */
 export type Greeting = Addressed & { type: "greeting"; data: { requestId: typeof GREETING; place: string; knowsAll: boolean } };
 export const GREETING = "greeting";
 
 /** Reports lost messages. Each server responds by greeting the sender again. */
 type Lost = Addressed & { type: "lost"; data: object };
 
-/** Requests the packets between two offsets for a client with these room memberships. */
-export type MissedQuestion = Addressed & { type: "missed"; data: { requestId: string; after: string; until: string; stays: Stay[] } };
+/** Requests the packets between two offsets for a client with these room memberships (`stays`). */
+export type MissedRequest = Addressed & { type: "missed"; data: { requestId: string; after: string; until: string; stays: RoomInterval[] } };
 
 /** `packets` is null if the responding server also lacks some of them. */
-type MissedAnswer = Addressed & { type: "missed-answer"; data: { requestId: string; packets: unknown[][] | null } };
+type MissedReply = Addressed & { type: "missed-answer"; data: { requestId: string; packets: unknown[][] | null } };
 
-export type Answer = ClusterResponse | MissedAnswer | Greeting;
-export type Message = ClusterMessage | Answer | Lost | MissedQuestion;
+export type Reply = ClusterResponse | MissedReply | Greeting;
+export type Message = ClusterMessage | Reply | Lost | MissedRequest;
 export type Unaddressed = Message extends infer Each ? (Each extends Message ? Omit<Each, keyof Addressed> : never) : never;
 export type Broadcast = Extract<ClusterMessage, { type: MessageType.BROADCAST }>;
 
@@ -54,10 +54,10 @@ export interface Options {
  * The wire format: the sender's run id, the sequence number of its last recoverable packet, and the message. Version
  * 0.1.1 servers omit the last element and number every message.
  */
-export type Envelope = [life: string, number: number, message: Message, countsPackets?: 1];
+export type Envelope = [runId: string, sequence: number, message: Message, countsPackets?: 1];
 
 /** Whether the message is a broadcast to clients that needs no acknowledgement. */
-export const isPlain = (message: Message): message is Broadcast => message.type === MessageType.BROADCAST && message.data.requestId === undefined;
+export const isPlainBroadcast = (message: Message): message is Broadcast => message.type === MessageType.BROADCAST && message.data.requestId === undefined;
 
 const isObject = (value: unknown): value is Record<string, unknown> => typeof value === "object" && value !== null;
 const isOptions = (value: unknown): boolean => isObject(value) && Array.isArray(value["rooms"]) && Array.isArray(value["except"]) && isObject(value["flags"]);
@@ -88,11 +88,11 @@ function isMessage(value: unknown): value is Message {
 }
 
 /** Decodes and validates a message from another server. Any application can publish to the same topic. */
-export function read(bytes: Buffer): Envelope {
-  const value = decodeOrNothing(bytes);
+export function decodeEnvelope(bytes: Buffer): Envelope {
+  const value = tryDecode(bytes);
   if (Array.isArray(value) && typeof value[0] === "string" && typeof value[1] === "number" && isMessage(value[2])) return value as unknown as Envelope;
-  throw new Error("a message that no Socket.IO server can have sent was ignored");
+  throw new Error("ignored a malformed server message; check that no other application publishes to headcount:socket.io topics");
 }
 
 /** Extracts the event from an encoded broadcast. */
-export const eventIn = (bytes: Buffer): unknown[] => ((decode(bytes) as Envelope)[2] as Broadcast & { data: { packet: Packet } }).data.packet.data;
+export const decodeEvent = (bytes: Buffer): unknown[] => ((decode(bytes) as Envelope)[2] as Broadcast & { data: { packet: Packet } }).data.packet.data;

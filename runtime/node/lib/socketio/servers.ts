@@ -1,11 +1,11 @@
 // The other Socket.IO servers of a namespace, and the requests that await their replies.
 import { randomUUID } from "node:crypto";
 
-import type { Answer } from "./messages.js";
+import type { Reply } from "./messages.js";
 
-interface Question {
+interface PendingRequest {
   missing: Set<string>;
-  answers: Answer[];
+  replies: Reply[];
   done: () => void;
 }
 
@@ -14,15 +14,15 @@ export interface Server {
   /** The name of its node, in the short form that peers use. */
   node: string;
   /** Its run id, set once a message from it has arrived. */
-  life?: string;
+  runId?: string;
   /** Whether it replies to recovery requests. Version 0.1.1 servers do not. */
-  helps?: boolean;
+  supportsRecovery?: boolean;
 }
 
 /** Membership determines who must reply, so no request waits for a server that has left. */
 export class Servers {
   readonly #others = new Map<string, Server>();
-  readonly #questions = new Map<string, Question>();
+  readonly #requests = new Map<string, PendingRequest>();
 
   get others(): ReadonlyMap<string, Server> {
     return this.#others;
@@ -37,37 +37,37 @@ export class Servers {
 
   remove(name: string): void {
     this.#others.delete(name);
-    for (const question of this.#questions.values()) this.#settle(question, name);
+    for (const request of this.#requests.values()) this.#settle(request, name);
   }
 
-  /** Sends a request. Resolves once each server has replied or left, or after `within` milliseconds. */
-  async ask(send: (requestId: string) => void, within: number, requestId: string = randomUUID(), asked: Iterable<string> = this.#others.keys()): Promise<{ answers: Answer[]; missing: number }> {
-    const missing = new Set(asked);
-    if (missing.size === 0) return { answers: [], missing: 0 };
-    const answers: Answer[] = [];
+  /** Sends a request. Resolves once each server has replied or left, or after `timeout` milliseconds. */
+  async request(send: (requestId: string) => void, timeout: number, requestId: string = randomUUID(), recipients: Iterable<string> = this.#others.keys()): Promise<{ replies: Reply[]; missing: number }> {
+    const missing = new Set(recipients);
+    if (missing.size === 0) return { replies: [], missing: 0 };
+    const replies: Reply[] = [];
     await new Promise<void>((resolve) => {
-      const timer = setTimeout(resolve, within);
+      const timer = setTimeout(resolve, timeout);
       const done = (): void => {
         clearTimeout(timer);
         resolve();
       };
-      this.#questions.set(requestId, { missing, answers, done });
+      this.#requests.set(requestId, { missing, replies, done });
       send(requestId);
     });
-    this.#questions.delete(requestId);
-    return { answers, missing: missing.size };
+    this.#requests.delete(requestId);
+    return { replies, missing: missing.size };
   }
 
   /** Records a reply. Returns `false` if it matches no pending request. */
-  hear(answer: Answer): boolean {
-    const question = this.#questions.get(answer.data.requestId);
-    if (!question) return false;
-    question.answers.push(answer);
-    this.#settle(question, answer.uid);
+  receive(reply: Reply): boolean {
+    const request = this.#requests.get(reply.data.requestId);
+    if (!request) return false;
+    request.replies.push(reply);
+    this.#settle(request, reply.uid);
     return true;
   }
 
-  #settle(question: Question, name: string): void {
-    if (question.missing.delete(name) && question.missing.size === 0) question.done();
+  #settle(request: PendingRequest, name: string): void {
+    if (request.missing.delete(name) && request.missing.size === 0) request.done();
   }
 }

@@ -1,5 +1,5 @@
 // State shared by the adapters of all namespaces of a server.
-import { type Node, type NodeSource, nodeOf } from "../node.js";
+import { type Node, type NodeSource, resolveNode } from "../node.js";
 
 export interface AdapterOptions {
   /**
@@ -13,19 +13,19 @@ export interface AdapterOptions {
 }
 
 /** A node, with a count of the namespaces that use it. */
-export class Shared {
+export class SharedNode {
   readonly options: AdapterOptions;
   /** The node, once it is ready. */
   ready: Node | undefined;
   readonly #node: Promise<Node>;
-  readonly #isOurs: boolean;
+  readonly #ownsNode: boolean;
   #users = 0;
 
   constructor(source: NodeSource, options: AdapterOptions) {
-    const { node, isOurs } = nodeOf(source);
+    const { node, ownsNode } = resolveNode(source);
     this.#node = node;
     this.options = options;
-    this.#isOurs = isOurs;
+    this.#ownsNode = ownsNode;
   }
 
   async start(): Promise<Node> {
@@ -40,6 +40,6 @@ export class Shared {
 
   async leave(): Promise<void> {
     this.#users--;
-    if (this.#users === 0 && this.#isOurs) await (await this.#node).leave();
+    if (this.#users === 0 && this.#ownsNode) await (await this.#node).leave();
   }
 }

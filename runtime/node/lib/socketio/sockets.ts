@@ -1,8 +1,8 @@
 // Registers this process's sockets with the cluster. Room names are strings here; Socket.IO also accepts numbers.
-import { type Mail, callUser, nextAddress } from "../mail.js";
+import { type Dispatcher, invokeCallback, nextCallId } from "../dispatcher.js";
 import { native } from "../native.js";
-import { decodeOrNothing } from "./codec.js";
-import { textOf } from "./names.js";
+import { tryDecode } from "./codec.js";
+import { roomToString } from "./room-names.js";
 
 /** Callbacks for the operations of Rust servers and emitters on a local socket. */
 export interface SocketListener {
@@ -16,75 +16,75 @@ export interface SocketListener {
 
 /** The sockets of a namespace. */
 export class Sockets {
-  readonly #number: number;
-  readonly #mail: Mail;
+  readonly #handle: number;
+  readonly #dispatcher: Dispatcher;
   /** The native handles of the local sockets, by socket id. */
   readonly #sockets = new Map<string, number>();
 
-  constructor(number: number, mail: Mail) {
-    this.#number = number;
-    this.#mail = mail;
+  constructor(handle: number, dispatcher: Dispatcher) {
+    this.#handle = handle;
+    this.#dispatcher = dispatcher;
   }
 
   /** Adds a socket to rooms, registering it first if it is new. */
   join(id: string, rooms: Iterable<unknown>, listener: SocketListener): void {
     let socket = this.#sockets.get(id);
     if (socket === undefined) {
-      socket = nextAddress();
-      native.connectSocket(this.#number, id, "", socket);
+      socket = nextCallId();
+      native.connectSocket(this.#handle, id, "", socket);
       this.#sockets.set(id, socket);
-      this.#mail.listen(socket, {
-        item: (packet) => callUser(() => {
+      this.#dispatcher.listen(socket, {
+        item: (packet) => invokeCallback(() => {
           if (Array.isArray(packet)) {
             const [joined, moved] = packet as [number, string[]];
             listener.moved(joined === 1, moved);
             return;
           }
-          const event = decodeOrNothing(Buffer.from(packet as string));
+          const event = tryDecode(Buffer.from(packet as string));
           if (Array.isArray(event)) listener.event(event);
         }),
         // If the node has stopped, the server continues alone and keeps its sockets.
         end: () => {
-          if (!this.#mail.isClosed) listener.disconnected();
+          if (!this.#dispatcher.isClosed) listener.disconnected();
         },
       });
     }
     // The socket's own room needs no entry.
-    const others = [...rooms].map(textOf).filter((room) => room !== id);
+    const others = [...rooms].map(roomToString).filter((room) => room !== id);
     if (others.length > 0) native.joinRooms(socket, others);
   }
 
   leave(id: string, room: unknown): void {
     const socket = this.#sockets.get(id);
-    if (socket !== undefined && room !== id) native.leaveRooms(socket, [textOf(room)]);
+    if (socket !== undefined && room !== id) native.leaveRooms(socket, [roomToString(room)]);
   }
 
   disconnect(id: string): void {
     const socket = this.#sockets.get(id);
     if (socket === undefined) return;
     this.#sockets.delete(id);
-    this.#mail.forget(socket);
+    this.#dispatcher.remove(socket);
     native.disconnectSocket(socket);
   }
 
   /** Unregisters all of this server's sockets. */
   close(): void {
     for (const id of [...this.#sockets.keys()]) this.disconnect(id);
-    native.closeRooms(this.#number);
+    native.closeRooms(this.#handle);
   }
 
   /** Returns the rooms of all nodes, including each socket's own room. */
   all(): string[] {
-    return native.allRooms(this.#number);
+    return native.allRooms(this.#handle);
   }
 
   /** Returns the other nodes with a socket in one of these rooms, or with any socket if `rooms` is empty. */
   nodesWith(rooms: unknown[]): string[] {
-    return native.nodesWith(this.#number, rooms.map(textOf));
+    return native.nodesWith(this.#handle, rooms.map(roomToString));
   }
 
   /** Sends an event to the sockets of the Rust servers on these nodes. */
   send(nodes: string[], rooms: unknown[], except: unknown[], event: unknown[]): void {
-    native.sendPacket(this.#number, nodes, rooms.map(textOf), except.map(textOf), JSON.stringify(event));
+    native.sendPacket(this.#handle, nodes, rooms.map(roomToString), except.map(roomToString), JSON.stringify(event));
   }
 }

@@ -1,4 +1,4 @@
-// The listings of rooms, as Colyseus' own drivers keep them.
+// Room listings, which must behave as in Colyseus' own drivers.
 import assert from "node:assert/strict";
 import { after, beforeEach, test } from "node:test";
 
@@ -8,7 +8,7 @@ import { HeadcountDriver, HeadcountPresence } from "headcount/colyseus";
 
 const node = await Node.start({ listen: "127.0.0.1:0" });
 const [driver, other] = [1, 2].map(() => new HeadcountDriver(new HeadcountPresence(node)));
-const listing = (more = {}) => initializeRoomCache({ name: "game", roomId: "room", processId: "one", ...more });
+const listing = (overrides = {}) => initializeRoomCache({ name: "game", roomId: "room", processId: "one", ...overrides });
 
 beforeEach(() => driver.clear());
 after(async () => {
@@ -17,7 +17,7 @@ after(async () => {
   await node.leave();
 });
 
-test("a room is inserted once, for as long as it is listed", async () => {
+test("a room cannot be inserted again while it is listed", async () => {
   const room = listing();
   assert.equal(await driver.insert(room), true);
   assert.equal(await driver.insert(room), false);
@@ -29,23 +29,23 @@ test("a room is inserted once, for as long as it is listed", async () => {
   assert.equal(await other.insert(listing({ processId: "two" })), true);
 });
 
-test("of two processes that insert the same room at once, one has it", async () => {
+test("only one of two concurrent inserts of a room succeeds", async () => {
   const outcomes = await Promise.all([driver, other].map((driver, n) => driver.insert(listing({ processId: `${n}` }))));
   assert.deepEqual([...outcomes].sort(), [false, true]);
   assert.equal((await driver.findOne({ roomId: "room" })).processId, `${outcomes.indexOf(true)}`);
   await other.remove("room");
 });
 
-test("whoever asks for rooms may change them", async () => {
+test("queries return copies that the caller may mutate", async () => {
   await driver.persist(listing({ metadata: { mode: { name: "duel" } } }), true);
-  const ways = [
+  const lookups = [
     async () => (await driver.query({}))[0],
     () => driver.findOne({ name: "game" }),
     () => driver.findOne({ roomId: "room" }),
     async () => (await driver.findByIds(["room"])).get("room"),
   ];
-  for (const way of ways) {
-    const room = await way();
+  for (const lookup of lookups) {
+    const room = await lookup();
     assert.deepEqual(room.metadata, { mode: { name: "duel" } });
     room.metadata.mode.name = "race";
     room.clients = 5;
@@ -53,7 +53,7 @@ test("whoever asks for rooms may change them", async () => {
   assert.equal((await driver.query({}))[0].clients, 0);
 });
 
-test("an update lists a room that was never created, and none that was removed", async () => {
+test("an update lists a new room, but not a removed one", async () => {
   const room = listing();
   assert.equal(await driver.persist(room), true);
   assert.equal(await driver.has("room"), true);
@@ -65,7 +65,7 @@ test("an update lists a room that was never created, and none that was removed",
   assert.deepEqual([room.clients, room.locked], [1, true]);
 });
 
-test("a room without an id is changed and not listed", async () => {
+test("a room without an id is updated but not listed", async () => {
   const room = listing({ roomId: undefined });
   await driver.update(room, { $set: { locked: true } });
   assert.equal(room.locked, true);
@@ -73,11 +73,11 @@ test("a room without an id is changed and not listed", async () => {
   assert.deepEqual(await driver.query({}), []);
 });
 
-test("rooms are chosen and sorted by their fields and by those of their metadata", async () => {
+test("rooms are filtered and sorted by their fields and metadata", async () => {
   for (const [roomId, clients, level] of [["a", 1, 3], ["b", 3, 1], ["c", 2, 2]]) {
     await driver.persist(listing({ roomId, clients, metadata: { level } }), true);
   }
-  const ids = async (...asked) => (await driver.query(...asked)).map(({ roomId }) => roomId);
+  const ids = async (...args) => (await driver.query(...args)).map(({ roomId }) => roomId);
   assert.deepEqual(await ids({}, { clients: -1 }), ["b", "c", "a"]);
   assert.deepEqual(await ids({}, { level: "asc" }), ["b", "c", "a"]);
   assert.deepEqual(await ids({ level: 2, locked: false }), ["c"]);
@@ -85,7 +85,7 @@ test("rooms are chosen and sorted by their fields and by those of their metadata
   assert.equal((await driver.findOne({ name: "game" }, { clients: "desc" })).roomId, "b");
 });
 
-test("a room that ends while it is inserted is not listed", async () => {
+test("a room that is removed during its insert is not listed", async () => {
   const inserting = driver.insert(listing());
   await driver.remove("room");
   await inserting;

@@ -1,9 +1,9 @@
-// The whole Presence interface of Colyseus: what is called, and what it answers.
+// Checks for the whole Colyseus Presence interface: the calls and their expected results.
 import assert from "node:assert/strict";
 
 import { until } from "../processes.mjs";
 
-/** A method, its arguments, and what it answers. What is left out does not matter to Colyseus. */
+/** A method, its arguments and its expected result. The result is omitted where Colyseus ignores it. */
 export const STEPS = [
   ["set", "name", "ann"],
   ["get", "name", { is: "ann" }],
@@ -64,46 +64,46 @@ export const STEPS = [
   ["llen", "queue", { is: 0 }],
 ];
 
-/** Other methods of the interface are tried below. */
-export const OTHERS = ["subscribe", "unsubscribe", "publish", "channels", "setMaxListeners", "shutdown"];
+/** The remaining methods, which `checkPubSub` and the tests call. */
+export const OTHER_METHODS = ["subscribe", "unsubscribe", "publish", "channels", "setMaxListeners", "shutdown"];
 
-export async function play(presence) {
+export async function checkCommands(presence) {
   for (const step of STEPS) {
     const last = step.at(-1);
     const isExpected = typeof last === "object" && last !== null && !Array.isArray(last);
     const expected = isExpected ? last : {};
     const [method, ...args] = isExpected ? step.slice(0, -1) : step;
-    const answer = await presence[method](...args);
-    const words = `${method} ${args.join(" ")}`;
-    if ("is" in expected) assert.deepEqual(answer, expected.is, words);
-    if ("set" in expected) assert.deepEqual([...answer].sort(), expected.set, words);
-    if ("fields" in expected) assert.deepEqual(answer, expected.fields, words);
+    const result = await presence[method](...args);
+    const label = `${method} ${args.join(" ")}`;
+    if ("is" in expected) assert.deepEqual(result, expected.is, label);
+    if ("set" in expected) assert.deepEqual([...result].sort(), expected.set, label);
+    if ("fields" in expected) assert.deepEqual(result, expected.fields, label);
   }
 }
 
-export async function talk(presence) {
-  const [heard, also] = [[], []];
-  const [first, second] = [(message) => heard.push(message), (message) => also.push(message)];
+export async function checkPubSub(presence) {
+  const [received, alsoReceived] = [[], []];
+  const [first, second] = [(message) => received.push(message), (message) => alsoReceived.push(message)];
   presence.setMaxListeners(100);
   assert.equal(await presence.subscribe("chat", first), presence);
   await presence.subscribe("chat", second);
   await presence.subscribe("other", first);
   for (const message of [{ n: 1 }, [1, "two", null], "text", undefined]) await presence.publish("chat", message);
-  await until(() => also.length === 4);
-  assert.deepEqual(heard, [{ n: 1 }, [1, "two", null], "text", false]);
-  // A Colyseus process has one of its own.
+  await until(() => alsoReceived.length === 4);
+  assert.deepEqual(received, [{ n: 1 }, [1, "two", null], "text", false]);
+  // Each Colyseus process subscribes to a `p:` topic of its own.
   assert.deepEqual((await presence.channels()).filter((topic) => !topic.startsWith("p:")).sort(), ["chat", "other"]);
   assert.deepEqual(await presence.channels("ch*"), ["chat"]);
   const changing = { n: 1 };
   const publishing = presence.publish("other", changing);
   changing.n = 2;
   await publishing;
-  await until(() => heard.length === 5);
-  assert.deepEqual(heard.pop(), { n: 1 }, "as it was when it was published");
+  await until(() => received.length === 5);
+  assert.deepEqual(received.pop(), { n: 1 }, "as it was when it was published");
   await presence.unsubscribe("chat", first);
   await presence.publish("chat", "one hears it");
-  await until(() => also.length === 5);
-  assert.equal(heard.length, 4);
+  await until(() => alsoReceived.length === 5);
+  assert.equal(received.length, 4);
   await presence.unsubscribe("chat");
   await until(async () => !(await presence.channels()).includes("chat"));
 }

@@ -1,27 +1,27 @@
-// Three Colyseus processes that find each other's rooms, with both versions of Colyseus.
+// Three Colyseus processes that share their rooms, with both versions of Colyseus.
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { after, test } from "node:test";
 
-import { endAll, start, until } from "../processes.mjs";
+import { stopAll, start, until } from "../processes.mjs";
 
-after(endAll);
+after(stopAll);
 
-// Seconds. Colyseus makes a second room when the first takes longer than half a second, as it may on a busy machine.
+// In seconds. Colyseus creates a second room if the first takes over half a second, as it may on a busy machine.
 process.env.COLYSEUS_MAX_CONCURRENT_CREATE_ROOM_WAIT_TIME = "30";
-// No client takes its seat here, and a process that ends waits for its reservations.
+// No client consumes its seat reservation here, and shutdown waits for reservations to expire.
 process.env.COLYSEUS_SEAT_RESERVATION_TIME = "2";
 
 for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
   const server = (name, seeds) => start("colyseus/server.mjs", { version, name, listen: "127.0.0.1:0", seeds, detectionTime: "1s" });
-  const fleet = async () => {
+  const startCluster = async () => {
     const a = await server("a", []);
     return [a, await server("b", [a.address]), await server("c", [a.address])];
   };
   const join = (servers, map) => Promise.all(servers.map((server) => server.ask("joinOrCreate", map)));
 
-  test(`${version}: rooms are found, made once, called and gone with their process`, { timeout: 60_000 }, async () => {
-    const all = await fleet();
+  test(`${version}: rooms are created once, callable from all processes and removed with their process`, { timeout: 60_000 }, async () => {
+    const all = await startCluster();
     for (const map of ["desert", "forest", "sea"]) {
       assert.equal(new Set(await join(all, map)).size, 1, `${map}: racing processes make one room`);
     }
@@ -36,34 +36,34 @@ for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
 
     const [{ processId }] = await all[1].ask("rooms", { map: "sea" });
     const dead = all.find((server) => server.processId === processId);
-    const living = all.filter((server) => server !== dead);
+    const survivors = all.filter((server) => server !== dead);
     dead.child.kill("SIGKILL");
-    // Meanwhile, what it counted is counted elsewhere.
+    // Its counters fail over to the other nodes.
     for (const map of ["river", "city", "moon"]) {
-      const made = await join(living, map);
-      const listed = (await living[0].ask("rooms", { map })).map(({ roomId }) => roomId);
-      assert.deepEqual([...new Set(made)], listed, map);
+      const created = await join(survivors, map);
+      const listed = (await survivors[0].ask("rooms", { map })).map(({ roomId }) => roomId);
+      assert.deepEqual([...new Set(created)], listed, map);
     }
-    for (const server of living) {
+    for (const server of survivors) {
       await until(async () => (await server.ask("rooms", {})).every((room) => room.processId !== processId));
       assert.ok(!(await server.ask("processes")).includes(processId));
     }
 
-    const [leaving, last] = living;
+    const [leaving, last] = survivors;
     await leaving.ask("end");
     assert.deepEqual(await last.ask("processes"), [last.processId]);
     assert.ok((await last.ask("rooms", {})).every((room) => room.processId === last.processId));
     await once(leaving.child, "exit");
-    assert.equal(leaving.child.exitCode, 0, "an ended node keeps no process");
+    assert.equal(leaving.child.exitCode, 0, "the process exits after shutdown");
     last.child.kill("SIGKILL");
   });
 
-  test(`${version}: a process that stood still has its rooms again`, { timeout: 60_000 }, async () => {
+  test(`${version}: a stalled process lists its rooms again`, { timeout: 60_000 }, async () => {
     const a = await server("a", []);
     const room = await a.ask("joinOrCreate", "desert");
     const b = await server("b", [a.address]);
     const stalled = a.ask("stall", 6_000);
-    // It asks the other process, gets no answer, and takes the room off the list.
+    // b's request to a times out, so b removes the room's listing.
     const another = await b.ask("joinOrCreate", "desert");
     assert.notEqual(another, room);
     await stalled;

@@ -1,13 +1,13 @@
-// Rooms as games write them: what they do with their presence and their listing, with both versions of Colyseus.
+// How game rooms use their presence and their listing, with both versions of Colyseus.
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 
 import { HeadcountDriver, HeadcountPresence } from "headcount/colyseus";
 
 import { until } from "../processes.mjs";
-import { play, talk } from "./interface.mjs";
+import { checkCommands, checkPubSub } from "./interface.mjs";
 
-/** Longer than any topic, key or field may be. */
+/** Exceeds the size limits of topics, keys and fields. */
 const LONG = "x".repeat(100_000);
 
 const warnings = [];
@@ -24,8 +24,8 @@ for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
     await driver.shutdown();
   });
 
-  /** Makes a room of a type that begins so. */
-  const made = async (onCreate, options = {}) => {
+  /** Creates a room with this `onCreate` method. */
+  const createRoom = async (onCreate, options = {}) => {
     matchMaker.defineRoomType("game", class extends Room {
       autoDispose = false;
       onCreate = onCreate;
@@ -35,48 +35,48 @@ for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
   };
 
   test(`${version}: a room uses the whole interface`, async () => {
-    const room = await made(async function () {
-      await play(this.presence);
-      await talk(this.presence);
+    const room = await createRoom(async function () {
+      await checkCommands(this.presence);
+      await checkPubSub(this.presence);
     });
-    assert.deepEqual(Object.keys(room.presence).sort(), ["subscribe", "unsubscribe"], "what changes is no room's own");
+    assert.deepEqual(Object.keys(room.presence).sort(), ["subscribe", "unsubscribe"], "no mutable state is stored on the room's presence");
     await room.disconnect();
   });
 
-  test(`${version}: a room hears its topics until it ends`, async () => {
-    const [heard, ofAnother] = [[], []];
+  test(`${version}: a room receives its topics until it is disposed`, async () => {
+    const [received, receivedByOther] = [[], []];
     const rooms = [];
-    for (const list of [heard, ofAnother]) {
-      rooms.push(await made(function () {
+    for (const list of [received, receivedByOther]) {
+      rooms.push(await createRoom(function () {
         this.presence.subscribe("news", (message) => list.push(message));
       }));
     }
     await until(async () => (await presence.channels("news")).length === 1);
     await rooms[0].presence.publish("news", { hello: 1 });
-    await until(() => ofAnother.length === 1);
-    assert.deepEqual(heard, [{ hello: 1 }]);
+    await until(() => receivedByOther.length === 1);
+    assert.deepEqual(received, [{ hello: 1 }]);
     await rooms[0].disconnect();
     await presence.publish("news", "late");
-    await until(() => ofAnother.length === 2);
-    assert.equal(heard.length, 1);
+    await until(() => receivedByOther.length === 2);
+    assert.equal(received.length, 1);
     await rooms[1].disconnect();
     await until(async () => (await presence.channels("news")).length === 0);
   });
 
-  test(`${version}: what a room drops is told by a warning, and what it waits for is rejected`, async () => {
-    const circle = {};
-    circle.itself = circle;
+  test(`${version}: a failed call emits a warning if ignored, and rejects if awaited`, async () => {
+    const circular = {};
+    circular.itself = circular;
     const calls = {
       subscribe: [`\0headcount:${LONG}`, () => {}],
       publish: ["topic", { number: 1n }],
-      set: ["key", circle],
+      set: ["key", circular],
       hset: [LONG, "field", "value"],
       hincrbyex: [LONG, "field", 1, 9],
     };
     for (const [method, args] of Object.entries(calls)) {
       const before = warnings.length;
       // An unhandled rejection fails the test.
-      const room = await made(function () {
+      const room = await createRoom(function () {
         this.presence[method](...args);
       });
       await until(() => warnings.length > before);
@@ -85,7 +85,7 @@ for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
     }
   });
 
-  test(`${version}: a player asks for a room with a text beyond every limit`, async () => {
+  test(`${version}: matchmaking works with a filter value that exceeds all size limits`, async () => {
     matchMaker.defineRoomType("long", class extends Room {}).filterBy(["map"]);
     const joined = await Promise.all([1, 2].map(() => matchMaker.joinOrCreate("long", { map: LONG })));
     const [first, second] = joined.map(({ roomId }) => roomId);
@@ -93,9 +93,9 @@ for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
     await matchMaker.getLocalRoomById(first).disconnect();
   });
 
-  test(`${version}: a room that locks itself is made, listed and locked`, async () => {
+  test(`${version}: a room that locks itself in onCreate is listed as locked`, async () => {
     for (const lock of [(room) => room.lock(), (room) => void room.lock()]) {
-      const room = await made(async function () {
+      const room = await createRoom(async function () {
         await lock(this);
         await this.setMetadata({ round: 1 });
       });
@@ -107,8 +107,8 @@ for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
     }
   });
 
-  test(`${version}: a listing that cannot be written costs a warning`, async () => {
-    const room = await made(() => {});
+  test(`${version}: a listing that cannot be serialized emits a warning`, async () => {
+    const room = await createRoom(() => {});
     const before = warnings.length;
     room.setMetadata({ number: 1n });
     await until(() => warnings.length > before);
@@ -117,8 +117,8 @@ for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
     await room.disconnect();
   });
 
-  test(`${version}: a room that has ended is not listed again, whatever it still does`, async () => {
-    const room = await made(() => {});
+  test(`${version}: a disposed room is not listed again by later updates`, async () => {
+    const room = await createRoom(() => {});
     room.onDispose = () => {
       room.lock();
       room.setMatchmaking({ metadata: { round: 2 } });
@@ -128,32 +128,32 @@ for (const version of ["@colyseus/core", "colyseus-core-0.17"]) {
     assert.deepEqual(await matchMaker.query({}), []);
   });
 
-  test(`${version}: a room that another process took for dead is listed again`, async () => {
-    const room = await made(() => {});
-    // As a process does that got no answer in time.
+  test(`${version}: a room that another process cleaned up by mistake is listed again`, async () => {
+    const room = await createRoom(() => {});
+    // Simulate a process whose health check timed out.
     await new HeadcountDriver(presence).cleanup(matchMaker.processId);
     await until(async () => (await matchMaker.query({ roomId: room.roomId })).length === 1);
     await room.disconnect();
   });
 
-  test(`${version}: a request to a process or room that has ended fails at once`, async () => {
-    const within = 1_000_000; // ms, which the test does not have
-    await assert.rejects(requestFromIPC(presence, "p:nobody", undefined, ["game", {}], within), { message: "ipc_timeout" });
-    await assert.rejects(matchMaker.remoteRoomCall("nobody", "lock", [], within), /timed out/);
+  test(`${version}: a request to a missing process or room fails immediately`, async () => {
+    const timeout = 1_000_000; // ms, far longer than the test may take
+    await assert.rejects(requestFromIPC(presence, "p:nobody", undefined, ["game", {}], timeout), { message: "ipc_timeout" });
+    await assert.rejects(matchMaker.remoteRoomCall("nobody", "lock", [], timeout), /timed out/);
   });
 
-  test(`${version}: a process that can be reached a moment later is not dead`, async () => {
-    const asked = requestFromIPC(presence, "p:late", "healthcheck", [], 1_000_000);
+  test(`${version}: a health check is retried until the process is reachable`, async () => {
+    const request = requestFromIPC(presence, "p:late", "healthcheck", [], 1_000_000);
     await until(async () => (await presence.channels("ipc:*")).length === 1);
     await subscribeIPC(presence, "p:late", () => true);
-    assert.equal(await asked, true);
+    assert.equal(await request, true);
     await presence.unsubscribe("p:late");
   });
 
-  test(`${version}: a room that is about to hear requests gets them`, async () => {
-    const asked = requestFromIPC(presence, "$late", "players", [], 1_000_000);
+  test(`${version}: a request reaches a room that subscribes shortly afterwards`, async () => {
+    const request = requestFromIPC(presence, "$late", "players", [], 1_000_000);
     await subscribeIPC(presence, "$late", () => 3);
-    assert.equal(await asked, 3);
+    assert.equal(await request, 3);
     await presence.unsubscribe("$late");
   });
 }

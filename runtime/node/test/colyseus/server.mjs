@@ -1,7 +1,7 @@
-// A Colyseus process without a transport. Its parent tells it by messages what to do, and gets the outcome.
+// A Colyseus process without a transport, controlled by commands from its parent.
 import { HeadcountDriver, HeadcountPresence } from "headcount/colyseus";
 
-import { answer } from "../answer.mjs";
+import { serveCommands } from "../child.mjs";
 
 const { version, ...options } = JSON.parse(process.argv[2]);
 const { Room, matchMaker } = await import(version);
@@ -20,11 +20,11 @@ await matchMaker.setup(presence, new HeadcountDriver(presence));
 matchMaker.defineRoomType("game", Game).filterBy(["map"]);
 await matchMaker.accept();
 
-const orders = {
+const commands = {
   joinOrCreate: async (map) => (await matchMaker.joinOrCreate("game", { map })).roomId,
   rooms: async (conditions) => (await matchMaker.query(conditions)).map(({ roomId, processId, metadata }) => ({ roomId, processId, metadata })),
   call: (roomId, method) => matchMaker.remoteRoomCall(roomId, method, []),
-  /** Stands still for so long, as a process does that collects garbage or whose machine is moved. */
+  /** Blocks the event loop, like a long garbage collection or a VM migration. */
   stall: (milliseconds) => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, milliseconds),
   processes: async () => Object.keys(await presence.hgetall("roomcount")),
   end: async () => {
@@ -33,4 +33,4 @@ const orders = {
   },
 };
 
-answer(orders, { address: node.me().address, processId: matchMaker.processId });
+serveCommands(commands, { address: node.me().address, processId: matchMaker.processId });

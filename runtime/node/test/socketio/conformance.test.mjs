@@ -1,16 +1,16 @@
-// What an adapter has to do: ours and that of a Redis, by the same steps.
+// Runs the same adapter checks against headcount and the Redis adapter.
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { after, before, describe, test } from "node:test";
 
 import { startRedis } from "../../bench/redis.mjs";
-import { endAll, until } from "../processes.mjs";
-import { client, closeAll, join, known, three } from "./fleet.mjs";
+import { stopAll, until } from "../processes.mjs";
+import { client, closeAll, join, waitForRoomSize, startThreeServers } from "./cluster.mjs";
 
 after(() => {
   closeAll();
-  endAll();
+  stopAll();
 });
 
 const hasRedis = spawnSync("redis-server", ["--version"]).status === 0;
@@ -18,60 +18,60 @@ const hasRedis = spawnSync("redis-server", ["--version"]).status === 0;
 function suite(open) {
   let all, ann, bob, cat;
   before(async () => {
-    all = await three(await open());
+    all = await startThreeServers(await open());
     [ann, bob, cat] = await Promise.all(all.map((one) => client(one)));
   });
 
-  test("a packet reaches the chosen clients on all servers once", { timeout: 30_000 }, async () => {
+  test("a packet reaches each selected client once, on all servers", { timeout: 30_000 }, async () => {
     await Promise.all([join(ann, "red"), join(bob, "red"), join(cat, "blue"), join(bob, "blue")]);
-    await known(all, "red", 2);
-    await known(all, "blue", 2);
+    await waitForRoomSize(all, "red", 2);
+    await waitForRoomSize(all, "blue", 2);
     await all[2].ask("io", ["to", "red"], ["emit", "red", 1]);
     await all[0].ask("io", ["to", ["red", "blue"]], ["emit", "both", { n: 2 }]);
     await all[1].ask("io", ["to", "blue"], ["except", "red"], ["emit", "blue only"]);
     await all[0].ask("io", ["emit", "all"]);
     const bytes = Buffer.from([0, 1, 255]);
     ann.emit("say", "red", "bytes", bytes, { bytes });
-    await until(() => ann.heard.length === 3 && bob.heard.length === 4 && cat.heard.length === 3);
-    // Packets of several servers come in any order.
-    const heard = (one) => one.heard.sort(([a], [b]) => (a < b ? -1 : 1));
-    assert.deepEqual(heard(ann), [["all"], ["both", { n: 2 }], ["red", 1]]);
-    assert.deepEqual(heard(bob), [["all"], ["both", { n: 2 }], ["red", 1], ["said", "bytes", bytes, { bytes }]]);
-    assert.deepEqual(heard(cat), [["all"], ["blue only"], ["both", { n: 2 }]]);
+    await until(() => ann.received.length === 3 && bob.received.length === 4 && cat.received.length === 3);
+    // Packets from different servers may arrive in any order.
+    const received = (one) => one.received.sort(([a], [b]) => (a < b ? -1 : 1));
+    assert.deepEqual(received(ann), [["all"], ["both", { n: 2 }], ["red", 1]]);
+    assert.deepEqual(received(bob), [["all"], ["both", { n: 2 }], ["red", 1], ["said", "bytes", bytes, { bytes }]]);
+    assert.deepEqual(received(cat), [["all"], ["blue only"], ["both", { n: 2 }]]);
   });
 
-  test("a packet is out before what the server does next", { timeout: 30_000 }, async () => {
+  test("a packet is sent before a subsequent disconnect", { timeout: 30_000 }, async () => {
     const leaving = await client(all[0]);
     leaving.emit("farewell");
     await once(leaving, "disconnect");
-    assert.deepEqual(leaving.heard, [["goodbye"]]);
+    assert.deepEqual(leaving.received, [["goodbye"]]);
   });
 
-  test("who has joined a moment ago on another server gets the next packet", { timeout: 30_000 }, async () => {
+  test("a client that has just joined on another server receives the next packet", { timeout: 30_000 }, async () => {
     for (let n = 0; n < 20; n++) {
       await join(bob, `room ${n}`);
       await all[0].ask("io", ["to", `room ${n}`], ["emit", "fresh", n]);
     }
     await all[0].ask("io", ["in", bob.id], ["socketsJoin", "moved"]);
     await all[0].ask("io", ["to", "moved"], ["emit", "fresh", 20]);
-    const fresh = () => bob.heard.filter(([event]) => event === "fresh").map(([, n]) => n);
+    const fresh = () => bob.received.filter(([event]) => event === "fresh").map(([, n]) => n);
     await until(() => fresh().includes(20));
     assert.deepEqual(fresh(), Array.from({ length: 21 }, (_, n) => n));
   });
 
-  test("clients and servers answer", { timeout: 30_000 }, async () => {
-    for (const one of [ann, bob, cat]) one.on("question", (answer) => answer(one.id));
+  test("clients and servers acknowledge events", { timeout: 30_000 }, async () => {
+    for (const one of [ann, bob, cat]) one.on("question", (ack) => ack(one.id));
     const answers = await all[1].ask("io", ["timeout", 5000], ["emitWithAck", "question"]);
     assert.deepEqual(answers.sort(), [ann.id, bob.id, cat.id].sort());
     assert.deepEqual((await all[0].ask("ask", "this")).sort(), ["b heard this", "c heard this"]);
   });
 
-  test("clients are listed, moved and disconnected from anywhere", { timeout: 30_000 }, async () => {
+  test("any server can list, move and disconnect clients", { timeout: 30_000 }, async () => {
     await all[0].ask("io", ["in", cat.id], ["socketsJoin", "green"]);
-    await known(all, "green", 1);
+    await waitForRoomSize(all, "green", 1);
     assert.deepEqual((await all[1].ask("sockets", "green"))[0].rooms.sort(), ["blue", "green", cat.id].sort());
     await all[1].ask("io", ["in", "green"], ["socketsLeave", "green"]);
-    await known(all, "green", 0);
+    await waitForRoomSize(all, "green", 0);
     const leaving = await client(all[2]);
     const gone = once(leaving, "disconnect");
     await all[0].ask("io", ["in", leaving.id], ["disconnectSockets", true]);

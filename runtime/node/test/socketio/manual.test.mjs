@@ -1,4 +1,4 @@
-// The examples of the manual, as they are printed there.
+// Runs the manual's examples as printed.
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -30,11 +30,11 @@ after(() => {
   for (const script of scripts) fs.rmSync(script);
 });
 
-test("two servers and an emitter, as the manual has them", { timeout: 60_000 }, async () => {
+test("the manual's example with two servers and an emitter works", { timeout: 60_000 }, async () => {
   const [server, emitter] = scripts;
   const servers = [run(server), run(server, { PORT: "3001" })];
   const clients = [3000, 3001].map((port) => connect(`http://127.0.0.1:${port}`, { transports: ["websocket"], forceNew: true, reconnectionDelay: 50, reconnectionDelayMax: 100 }));
-  const heard = clients.map((client) => once(client, "score"));
+  const received = clients.map((client) => once(client, "score"));
   await until(() => clients.every((client) => client.connected));
   let printed = "";
   // Servers that started at the same time take a moment to find each other.
@@ -42,7 +42,7 @@ test("two servers and an emitter, as the manual has them", { timeout: 60_000 }, 
     [printed] = await once(run(emitter).stdout.setEncoding("utf8"), "data");
     return printed === "sockets reached: 2\n";
   });
-  assert.deepEqual(await Promise.all(heard), clients.map(() => [7, Buffer.from("bytes too")]));
+  assert.deepEqual(await Promise.all(received), clients.map(() => [7, Buffer.from("bytes too")]));
   for (const client of clients) client.close();
   for (const child of servers) child.kill("SIGTERM");
   for (const child of servers) assert.deepEqual(child.exitCode === null ? await once(child, "exit") : [child.exitCode, null], [0, null]);

@@ -1,4 +1,4 @@
-// Socket.IO servers whose processes come and go, and processes that are none.
+// Socket.IO server processes that start and stop, and emitters in other processes.
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { once } from "node:events";
@@ -7,22 +7,22 @@ import { fileURLToPath } from "node:url";
 
 import { Emitter } from "headcount/socket.io";
 
-import { endAll, until } from "../processes.mjs";
-import { client, closeAll, join, known, server, three } from "./fleet.mjs";
+import { stopAll, until } from "../processes.mjs";
+import { client, closeAll, join, waitForRoomSize, server, startThreeServers } from "./cluster.mjs";
 
 after(() => {
   closeAll();
-  endAll();
+  stopAll();
 });
 
 let all, cat;
 before(async () => {
-  all = await three();
+  all = await startThreeServers();
   cat = await client(all[2]);
   await join(cat, "blue");
 });
 
-test("a process may end at any moment", { timeout: 30_000 }, async () => {
+test("a process can exit at any time", { timeout: 30_000 }, async () => {
   const script = (end) => `
     const { Node } = require("headcount");
     const { createAdapter } = require("headcount/socket.io");
@@ -37,69 +37,69 @@ test("a process may end at any moment", { timeout: 30_000 }, async () => {
     })();`;
   const ends = { "process.exit(3)": 3, 'throw new Error("thrown")': 1, "io.close(); await node.leave()": 0 };
   for (const [end, code] of Object.entries(ends)) {
-    const ran = spawnSync(process.execPath, ["-e", script(end)], { encoding: "utf8", timeout: 20_000 });
-    assert.deepEqual([ran.status, ran.signal], [code, null], `${end}: ${ran.stderr}`);
+    const result = spawnSync(process.execPath, ["-e", script(end)], { encoding: "utf8", timeout: 20_000 });
+    assert.deepEqual([result.status, result.signal], [code, null], `${end}: ${result.stderr}`);
   }
-  // One is closed while it looks for its seeds, the other when it has told that there are none.
+  // Close one server while it is contacting its seeds, and the other after it has logged that none is reachable.
   for (const closedAfter of [100, 1500]) {
     const lonely = `
       const { createAdapter } = require("headcount/socket.io");
       const adapter = createAdapter({ listen: "127.0.0.1:0", seeds: ["127.0.0.1:1"], joinTimeout: "500ms" });
       const io = new (require("socket.io").Server)(0, { adapter });
       setTimeout(() => io.close(), ${closedAfter});`;
-    const ran = spawnSync(process.execPath, ["-e", lonely], { encoding: "utf8", timeout: 20_000 });
-    assert.equal(ran.status, 0, ran.stderr);
-    if (closedAfter > 1000) assert.match(ran.stderr, /no seed was reached/);
+    const result = spawnSync(process.execPath, ["-e", lonely], { encoding: "utf8", timeout: 20_000 });
+    assert.equal(result.status, 0, result.stderr);
+    if (closedAfter > 1000) assert.match(result.stderr, /no seed was reached/);
   }
 });
 
-test("a server goes on alone when its node has left", { timeout: 30_000 }, async () => {
+test("a server continues alone after its node leaves", { timeout: 30_000 }, async () => {
   const alone = await server("alone", [all[0].address]);
   const [one, other] = await Promise.all([client(alone), client(alone)]);
   await alone.ask("leave");
   await join(one, "red");
   await alone.ask("io", ["to", "red"], ["emit", "still here"]);
-  await until(() => one.heard.length === 1);
+  await until(() => one.received.length === 1);
   assert.ok(one.connected && other.connected);
   await alone.ask("end");
 });
 
-test("a process without sockets reaches them, and so does the program", { timeout: 30_000 }, async () => {
+test("an emitter and the CLI reach the sockets of all servers", { timeout: 30_000 }, async () => {
   const emitter = await Emitter.connect({ nodes: [all[0].address] });
-  const before = cat.heard.length;
+  const before = cat.received.length;
   assert.equal(await emitter.to(cat.id).emit("from outside", { n: 1 }), 1);
   await emitter.to(cat.id).socketsJoin("violet");
-  await known(all, "violet", 1);
+  await waitForRoomSize(all, "violet", 1);
   assert.deepEqual((await emitter.to("violet").fetchSockets()).map(({ id, server }) => [id, server]), [[cat.id, "c"]]);
-  const program = fileURLToPath(new URL("../../bin/headcount.js", import.meta.url));
-  const emitted = spawnSync(process.execPath, [program, "emit", "--connect", all[1].address, "--room", "violet", "--event", "shell", "[2]"], { encoding: "utf8" });
+  const cli = fileURLToPath(new URL("../../bin/headcount.js", import.meta.url));
+  const emitted = spawnSync(process.execPath, [cli, "emit", "--connect", all[1].address, "--room", "violet", "--event", "shell", "[2]"], { encoding: "utf8" });
   assert.equal(emitted.status, 0, emitted.stderr);
-  await until(() => cat.heard.length === before + 2);
-  assert.deepEqual(cat.heard.slice(before), [["from outside", { n: 1 }], ["shell", [2]]]);
+  await until(() => cat.received.length === before + 2);
+  assert.deepEqual(cat.received.slice(before), [["from outside", { n: 1 }], ["shell", [2]]]);
   await emitter.to("violet").socketsLeave("violet");
-  await known(all, "violet", 0);
+  await waitForRoomSize(all, "violet", 0);
   const leaving = await client(all[2]);
   const gone = once(leaving, "disconnect");
   await until(async () => (await emitter.to(leaving.id).fetchSockets()).length === 1);
   await emitter.to(leaving.id).disconnectSockets();
   await gone;
-  const refused = spawnSync(process.execPath, [program, "emit", "--connect", all[1].address, "--event", "disconnect"], { encoding: "utf8" });
+  const refused = spawnSync(process.execPath, [cli, "emit", "--connect", all[1].address, "--event", "disconnect"], { encoding: "utf8" });
   assert.notEqual(refused.status, 0);
   assert.match(refused.stderr, /keeps the event name "disconnect" for itself/);
   emitter.close();
   await assert.rejects(Emitter.connect({ nodes: ["127.0.0.1:1"] }), /no node takes this client/);
 });
 
-test("nobody waits for a killed server, and its clients are gone", { timeout: 30_000 }, async () => {
+test("a killed server's clients are removed, and no request waits for it", { timeout: 30_000 }, async () => {
   const [a, b, c] = all;
   c.child.kill("SIGKILL");
   for (const one of [a, b]) await until(async () => (await one.ask("servers")) === 2);
   all = [a, b];
-  await known(all, "blue", 0);
+  await waitForRoomSize(all, "blue", 0);
   assert.deepEqual(await a.ask("ask", "that"), ["b heard that"]);
 });
 
-test("a client that was away gets what it missed, also from another server", { timeout: 30_000 }, async () => {
+test("a client recovers missed packets on another server", { timeout: 30_000 }, async () => {
   const recovery = { connectionStateRecovery: { maxDisconnectionDuration: 60_000 } };
   const d = await server("d", [], recovery);
   const e = await server("e", [d.address], recovery);
@@ -107,7 +107,7 @@ test("a client that was away gets what it missed, also from another server", { t
   const dan = await client(d);
   await join(dan, "red");
   await e.ask("io", ["to", "red"], ["emit", "first"]);
-  await until(() => dan.heard.length === 1);
+  await until(() => dan.received.length === 1);
   const { id } = dan;
   dan.io.engine.close();
   await until(() => !dan.connected);
@@ -118,8 +118,8 @@ test("a client that was away gets what it missed, also from another server", { t
   dan.connect();
   await once(dan, "connect");
   assert.deepEqual([dan.recovered, dan.id], [true, id]);
-  await until(() => dan.heard.length === 3);
-  assert.deepEqual(dan.heard.map(([event]) => event).sort(), ["first", "second", "third"]);
+  await until(() => dan.received.length === 3);
+  assert.deepEqual(dan.received.map(([event]) => event).sort(), ["first", "second", "third"]);
   await d.ask("end");
   await once(d.child, "exit");
   assert.equal(d.child.exitCode, 0);

@@ -1,4 +1,4 @@
-// A Socket.IO server of its own process. Its parent tells it by messages what to do, and gets the outcome.
+// A Socket.IO server process, controlled by commands from its parent.
 import { createServer } from "node:http";
 
 import { createAdapter as createRedisAdapter } from "@socket.io/redis-adapter";
@@ -7,9 +7,9 @@ import { createAdapter } from "headcount/socket.io";
 import { createClient } from "redis";
 import { Server } from "socket.io";
 
-import { answer } from "../answer.mjs";
+import { serveCommands } from "../child.mjs";
 
-const { node: options, redis, io: more } = JSON.parse(process.argv[2]);
+const { node: options, redis, io: overrides } = JSON.parse(process.argv[2]);
 const node = await Node.start(options);
 await node.ready();
 
@@ -20,24 +20,24 @@ async function overRedis(port) {
 }
 
 const http = createServer();
-const io = new Server(http, { adapter: redis ? await overRedis(redis) : createAdapter(node), ...more });
+const io = new Server(http, { adapter: redis ? await overRedis(redis) : createAdapter(node), ...overrides });
 
 io.on("connection", (socket) => {
   socket.on("join", (room, done) => {
     socket.join(room);
     done();
   });
-  socket.on("say", (room, ...words) => socket.to(room).emit("said", ...words));
+  socket.on("say", (room, ...args) => socket.to(room).emit("said", ...args));
   socket.on("farewell", () => {
     io.to(socket.id).emit("goodbye");
     socket.disconnect();
   });
-  socket.on("who", (answer) => answer(node.me().name));
+  socket.on("who", (ack) => ack(node.me().name));
 });
-io.on("ask", (question, answer) => answer(`${node.me().name} heard ${question}`));
+io.on("ask", (text, ack) => ack(`${node.me().name} heard ${text}`));
 
-const orders = {
-  /** Calls methods one after the other: `["to", "room"], ["emit", "event"]`. Only a list is an outcome. */
+const commands = {
+  /** Chains method calls, such as `["to", "room"], ["emit", "event"]`. Only an array result is returned. */
   async io(...calls) {
     let value = io;
     for (const [method, ...args] of calls) value = await value[method](...args);
@@ -45,7 +45,7 @@ const orders = {
   },
   sockets: async (room) => (await io.in(room).fetchSockets()).map((socket) => ({ id: socket.id, rooms: [...socket.rooms] })),
   servers: () => io.of("/").adapter.serverCount(),
-  ask: (question) => io.serverSideEmitWithAck("ask", question),
+  ask: (text) => io.serverSideEmitWithAck("ask", text),
   leave: () => node.leave(),
   async end() {
     await new Promise((resolve) => io.close(resolve));
@@ -53,4 +53,4 @@ const orders = {
   },
 };
 
-http.listen(0, "127.0.0.1", () => answer(orders, { port: http.address().port, address: node.me().address }));
+http.listen(0, "127.0.0.1", () => serveCommands(commands, { port: http.address().port, address: node.me().address }));

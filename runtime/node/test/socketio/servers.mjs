@@ -1,4 +1,4 @@
-// Socket.IO servers in this process, so that a test can look into them.
+// Socket.IO servers in this process, so that tests can inspect them.
 import { once } from "node:events";
 import { createServer } from "node:http";
 
@@ -10,8 +10,8 @@ import { until } from "../processes.mjs";
 
 const ends = [];
 
-/** A server on a node. What is no option of Socket.IO is `connection`, which gets each socket. */
-export async function serveOn(node, { connection = () => {}, ...options } = {}) {
+/** Starts a server on a node. `connection` is called with each socket; other options go to Socket.IO. */
+export async function startServerOn(node, { connection = () => {}, ...options } = {}) {
   const http = createServer();
   const io = new Server(http, { adapter: createAdapter(node), ...options });
   io.on("connection", connection);
@@ -22,20 +22,20 @@ export async function serveOn(node, { connection = () => {}, ...options } = {}) 
   return { io, node, end, port: http.address().port, adapter: io.of("/").adapter };
 }
 
-/** A server on a node of its own, which finds the cluster through `beside`. */
-export async function serve(name, beside = [], options = {}) {
-  const seeds = beside.map(({ node }) => node.me().address);
+/** Starts a server on a new node, which uses the nodes of `peers` as seeds. */
+export async function startServer(name, peers = [], options = {}) {
+  const seeds = peers.map(({ node }) => node.me().address);
   const node = await Node.start({ name, listen: "127.0.0.1:0", seeds, detectionTime: "1s" });
   ends.push(() => node.leave());
   await node.ready();
-  return serveOn(node, options);
+  return startServerOn(node, options);
 }
 
 /** Waits until these servers know each other. */
-export async function meet(...servers) {
+export async function waitForPeers(...servers) {
   for (const { adapter } of servers) await until(async () => (await adapter.serverCount()) === servers.length);
 }
 
-export async function endAll() {
+export async function stopAll() {
   for (const end of ends.splice(0)) await end();
 }

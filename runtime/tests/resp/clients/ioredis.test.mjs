@@ -1,4 +1,4 @@
-// ioredis at two nodes: the newest in both versions of the protocol, and 5, which Colyseus uses.
+// ioredis against two nodes: version 6 with RESP2 and RESP3, and version 5, which Colyseus uses.
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { after, afterEach, before, describe, test } from "node:test";
@@ -18,23 +18,23 @@ for (const [version, Redis, protocol] of [[6, Redis6, 3], [6, Redis6, 2], [5, Re
       clients.push(new Redis({ host, port, protocol, ...options }));
       return clients.at(-1);
     };
-    /** Subscribes in all three ways, and gives the list of what is heard. */
+    /** Subscribes to a channel, a pattern and a shard channel. Returns the list of received messages. */
     const listen = async (subscriber, prefix) => {
-      const heard = [];
+      const received = [];
       for (const kind of ["message", "pmessage", "smessage"]) {
-        subscriber.on(kind, (...words) => heard.push([kind, ...words]));
+        subscriber.on(kind, (...args) => received.push([kind, ...args]));
       }
       await subscriber.subscribe(`${prefix}:news`);
       await subscriber.psubscribe(`${prefix}:room:*`);
       await subscriber.ssubscribe(`${prefix}:shard`);
-      return heard;
+      return received;
     };
-    /** Publishes in all three ways, and expects one subscriber to hear each message. */
-    const reaches = async (publisher, prefix, heard) => {
+    /** Publishes to each of the three subscriptions, and expects one subscriber to receive each message. */
+    const reaches = async (publisher, prefix, received) => {
       assert.equal(await publisher.publish(`${prefix}:news`, "one"), 1);
       assert.equal(await publisher.publish(`${prefix}:room:7`, "two"), 1);
       assert.equal(await publisher.spublish(`${prefix}:shard`, "three"), 1);
-      await until(() => heard, [
+      await until(() => received, [
         ["message", `${prefix}:news`, "one"],
         ["pmessage", `${prefix}:room:*`, `${prefix}:room:7`, "two"],
         ["smessage", `${prefix}:shard`, "three"],
@@ -45,7 +45,7 @@ for (const [version, Redis, protocol] of [[6, Redis6, 3], [6, Redis6, 2], [5, Re
     afterEach(() => clients.splice(0).forEach((client) => client.disconnect()));
     after(() => stopAll([a, b]));
 
-    test("it logs in with the password or as a user, gives its name, and quits", async () => {
+    test("it authenticates by password or as a user, sets its name and quits", async () => {
       assert.equal(await connect(a, { password: PASSWORD }).acl("WHOAMI"), "default");
       const redis = connect(a, { ...USER, connectionName: "backend" });
       const info = (await redis.client("INFO")).trim().split(" ");
@@ -55,12 +55,12 @@ for (const [version, Redis, protocol] of [[6, Redis6, 3], [6, Redis6, 2], [5, Re
       assert.equal(await redis.quit(), "OK");
     });
 
-    test("a wrong password is refused", async () => {
+    test("a wrong password is rejected", async () => {
       const [error] = await once(connect(a, { ...USER, password: PASSWORD }).on("error", () => {}), "error");
       assert.match(error.message, /^WRONGPASS/);
     });
 
-    test("strings are set, counted and given a deadline", async () => {
+    test("strings can be set, incremented and given a TTL", async () => {
       const redis = connect(a);
       assert.equal(await redis.set("string", 41, "EX", 1000, "NX"), "OK");
       assert.equal(await redis.set("string", 0, "NX"), null);
@@ -70,7 +70,7 @@ for (const [version, Redis, protocol] of [[6, Redis6, 3], [6, Redis6, 2], [5, Re
       await assert.rejects(redis.sadd("string", "x"), /WRONGTYPE/);
     });
 
-    test("hashes, sets, lists and sorted sets have the shapes that it expects", async () => {
+    test("replies for hashes, sets, lists and sorted sets have the expected types", async () => {
       const redis = connect(a);
       assert.equal(await redis.hset("hash", { name: "ada", level: 1 }), 2);
       assert.equal(await redis.hincrby("hash", "level", 2), 3);
@@ -88,17 +88,17 @@ for (const [version, Redis, protocol] of [[6, Redis6, 3], [6, Redis6, 2], [5, Re
       assert.deepEqual(await redis.zpopmax("scores"), ["bob", "8"]);
     });
 
-    test("values and messages with every byte arrive at the other node", async () => {
+    test("binary values and messages reach the other node", async () => {
       const [here, there, subscriber] = [connect(a), connect(b), connect(b)];
       await subscriber.subscribe("bytes");
-      const heard = once(subscriber, "messageBuffer");
+      const received = once(subscriber, "messageBuffer");
       await here.set("bytes", BYTES);
       await here.publish("bytes", BYTES);
-      assert.deepEqual((await heard)[1], BYTES);
-      assert.deepEqual(await there.getBuffer("bytes"), BYTES, "a write is there before a later message");
+      assert.deepEqual((await received)[1], BYTES);
+      assert.deepEqual(await there.getBuffer("bytes"), BYTES, "a write is visible before a later message");
     });
 
-    test("a pipeline is answered in order, also after an error", async () => {
+    test("pipeline replies stay in order after an error", async () => {
       const pipeline = connect(a).pipeline().set("word", "x").incr("word");
       const expected = [];
       for (let count = 1; count <= 100; count++) {
@@ -110,7 +110,7 @@ for (const [version, Redis, protocol] of [[6, Redis6, 3], [6, Redis6, 2], [5, Re
       assert.deepEqual(replies, expected);
     });
 
-    test("MULTI runs writes that merge, and a counter with its deadline", async () => {
+    test("MULTI executes mergeable writes, and an increment with its TTL", async () => {
       const redis = connect(a);
       const merged = await redis.multi().set("state", "open").sadd("open", "arena").get("state").exec();
       assert.deepEqual(merged, [[null, "OK"], [null, 1], [null, "open"]]);
@@ -118,7 +118,7 @@ for (const [version, Redis, protocol] of [[6, Redis6, 3], [6, Redis6, 2], [5, Re
       assert.deepEqual(counted, [[null, 1], [null, 1]]);
     });
 
-    test("a blocked pop gets what is pushed at the other node, or nothing in time", async () => {
+    test("a blocking pop receives a push on the other node, or times out", async () => {
       const [worker, watcher] = [connect(b), connect(b)];
       assert.equal(await worker.brpop("jobs", 0.01), null);
       const popped = worker.blpop("urgent", "jobs", 0);
@@ -127,7 +127,7 @@ for (const [version, Redis, protocol] of [[6, Redis6, 3], [6, Redis6, 2], [5, Re
       assert.deepEqual(await popped, ["jobs", "first"]);
     });
 
-    test("scan streams give each key and each member once", async () => {
+    test("scan streams return each key and each member once", async () => {
       const redis = connect(a);
       const names = Array.from({ length: 300 }, (_, index) => `scanned:${index}`).sort();
       await redis.mset(names.flatMap((name) => [name, "x"]));
@@ -136,7 +136,7 @@ for (const [version, Redis, protocol] of [[6, Redis6, 3], [6, Redis6, 2], [5, Re
       assert.deepEqual((await redis.sscanStream("members", { count: 20 }).toArray()).flat().sort(), names);
     });
 
-    test("channels, patterns and shard channels are heard at the other node until it unsubscribes", async () => {
+    test("channel, pattern and shard subscriptions work across nodes until unsubscribed", async () => {
       const [publisher, subscriber] = [connect(a), connect(b)];
       await reaches(publisher, "first", await listen(subscriber, "first"));
       // By name: without one, ioredis 5 waits for a count of 0 that the other kinds prevent, on a Redis too.
@@ -149,15 +149,15 @@ for (const [version, Redis, protocol] of [[6, Redis6, 3], [6, Redis6, 2], [5, Re
       assert.equal(await subscriber.get("missing"), null);
     });
 
-    test("it has its subscriptions again after a reconnect", async () => {
+    test("it resubscribes after a reconnect", async () => {
       const subscriber = connect(b);
       const id = await subscriber.client("ID");
-      const heard = await listen(subscriber, "again");
+      const received = await listen(subscriber, "again");
       const back = once(subscriber, "ready");
       assert.equal(await connect(b).client("KILL", "ID", id), 1);
       await back;
       await subscriber.ping(); // answered after the subscriptions that it has sent again
-      await reaches(connect(a), "again", heard);
+      await reaches(connect(a), "again", received);
     });
   });
 }

@@ -1,4 +1,4 @@
-// node-redis at two nodes, in both versions of the protocol.
+// node-redis against two nodes, with RESP2 and RESP3.
 import assert from "node:assert/strict";
 import { Readable } from "node:stream";
 import { after, afterEach, before, describe, test } from "node:test";
@@ -24,7 +24,7 @@ for (const RESP of [2, 3]) {
     afterEach(() => clients.splice(0).forEach((client) => client.isOpen && client.destroy()));
     after(() => stopAll([a, b]));
 
-    test("it logs in with the password or as a user, gives its name, and closes", async () => {
+    test("it authenticates by password or as a user, sets its name and closes", async () => {
       assert.equal(await (await connect(a, { password: PASSWORD })).aclWhoAmI(), "default");
       const redis = await connect(a, { ...USER, name: "backend" });
       const { user, name, resp } = await redis.clientInfo();
@@ -32,11 +32,11 @@ for (const RESP of [2, 3]) {
       await redis.close();
     });
 
-    test("a wrong password is refused", async () => {
+    test("a wrong password is rejected", async () => {
       await assert.rejects(connect(a, { ...USER, password: PASSWORD }), /WRONGPASS/);
     });
 
-    test("strings are set, counted and given a deadline", async () => {
+    test("strings can be set, incremented and given a TTL", async () => {
       const redis = await connect(a);
       assert.equal(await redis.set("string", 41, { condition: "NX", expiration: { type: "EX", value: 1000 } }), "OK");
       assert.equal(await redis.set("string", 0, { condition: "NX" }), null);
@@ -46,7 +46,7 @@ for (const RESP of [2, 3]) {
       await assert.rejects(redis.sAdd("string", "x"), /WRONGTYPE/);
     });
 
-    test("hashes, sets, lists and sorted sets have the shapes that it expects", async () => {
+    test("replies for hashes, sets, lists and sorted sets have the expected types", async () => {
       const redis = await connect(a);
       assert.equal(await redis.hSet("hash", { name: "ada", level: 1 }), 2);
       assert.equal(await redis.hIncrBy("hash", "level", 2), 3);
@@ -64,18 +64,18 @@ for (const RESP of [2, 3]) {
       assert.deepEqual(await redis.zPopMax("scores"), bob);
     });
 
-    test("values and messages with every byte arrive at the other node", async () => {
+    test("binary values and messages reach the other node", async () => {
       const [here, there, subscriber] = await Promise.all([a, b, b].map((node) => connect(node)));
-      const heard = [];
-      await subscriber.subscribe("bytes", (message) => heard.push(message), true);
+      const received = [];
+      await subscriber.subscribe("bytes", (message) => received.push(message), true);
       await here.set("bytes", BYTES);
       await here.publish("bytes", BYTES);
-      await until(() => heard, [BYTES]);
+      await until(() => received, [BYTES]);
       const value = await there.withTypeMapping({ [RESP_TYPES.BLOB_STRING]: Buffer }).get("bytes");
-      assert.deepEqual(value, BYTES, "a write is there before a later message");
+      assert.deepEqual(value, BYTES, "a write is visible before a later message");
     });
 
-    test("a pipeline is answered in order", async () => {
+    test("pipeline replies arrive in order", async () => {
       const pipeline = (await connect(a)).multi();
       const expected = [];
       for (let count = 1; count <= 100; count++) {
@@ -85,14 +85,14 @@ for (const RESP of [2, 3]) {
       assert.deepEqual(await pipeline.execAsPipeline(), expected);
     });
 
-    test("MULTI runs writes that merge, and a counter with its deadline", async () => {
+    test("MULTI executes mergeable writes, and an increment with its TTL", async () => {
       const redis = await connect(a);
       const merged = await redis.multi().set("state", "open").sAdd("open", "arena").get("state").exec();
       assert.deepEqual(merged, ["OK", 1, "open"]);
       assert.deepEqual(await redis.multi().incr("rate").expire("rate", 1000).exec(), [1, 1]);
     });
 
-    test("a blocked pop gets what is pushed at the other node, or nothing in time", async () => {
+    test("a blocking pop receives a push on the other node, or times out", async () => {
       const [pusher, worker, watcher] = await Promise.all([a, b, b].map((node) => connect(node)));
       assert.equal(await worker.brPop("jobs", 0.01), null);
       const popped = worker.blPop(["urgent", "jobs"], 0);
@@ -101,7 +101,7 @@ for (const RESP of [2, 3]) {
       assert.deepEqual(await popped, { key: "jobs", element: "first" });
     });
 
-    test("scan iterators give each key and each field once", async () => {
+    test("scan iterators return each key and each field once", async () => {
       const redis = await connect(a);
       const names = Array.from({ length: 300 }, (_, index) => `scanned:${index}`).sort();
       const pairs = Object.fromEntries(names.map((name) => [name, "x"]));
@@ -112,17 +112,17 @@ for (const RESP of [2, 3]) {
       assert.deepEqual(entries.map(({ field }) => field).sort(), names);
     });
 
-    test("channels, patterns and shard channels are heard at the other node until it unsubscribes", async () => {
+    test("channel, pattern and shard subscriptions work across nodes until unsubscribed", async () => {
       const [publisher, subscriber] = [await connect(a), await connect(b)];
-      const heard = [];
-      const hear = (kind) => (message, channel) => heard.push([kind, channel, message]);
-      await subscriber.subscribe("news", hear("channel"));
-      await subscriber.pSubscribe("room:*", hear("pattern"));
-      await subscriber.sSubscribe("shard", hear("shard"));
+      const received = [];
+      const record = (kind) => (message, channel) => received.push([kind, channel, message]);
+      await subscriber.subscribe("news", record("channel"));
+      await subscriber.pSubscribe("room:*", record("pattern"));
+      await subscriber.sSubscribe("shard", record("shard"));
       const publish = () =>
         publisher.multi().publish("news", "one").publish("room:7", "two").sPublish("shard", "three").execAsPipeline();
       assert.deepEqual(await publish(), [1, 1, 1]);
-      await until(() => heard, [["channel", "news", "one"], ["pattern", "room:7", "two"], ["shard", "shard", "three"]]);
+      await until(() => received, [["channel", "news", "one"], ["pattern", "room:7", "two"], ["shard", "shard", "three"]]);
       await subscriber.unsubscribe();
       await subscriber.pUnsubscribe();
       await subscriber.sUnsubscribe();

@@ -1,4 +1,4 @@
-// Clusters of the program `headcount` on loopback.
+// Clusters of `headcount` CLI processes on loopback.
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -10,7 +10,7 @@ import { until } from "./until.mjs";
 export const PASSWORD = "default-secret";
 export const USER = { username: "web", password: "web-secret" };
 
-/** Starts so many nodes. Each has the `host` and `port` for clients, and `stop(signal)`, which gives the exit code. */
+/** Starts `count` nodes. Each has a `host` and `port` for clients, and `stop(signal)`, which returns the exit code. */
 export async function startNodes(count) {
   const nodes = [];
   try {
@@ -36,13 +36,13 @@ async function startNode(name, peers) {
   const printed = { stdout: "", stderr: "" };
   for (const stream of Object.keys(printed)) child[stream].on("data", (text) => (printed[stream] += text));
   const ready = () => /^ready \S+ (\S+) /.exec(printed.stdout);
-  const door = () => /redis:\/\/127\.0\.0\.1:(\d+)\D/.exec(printed.stderr);
+  const respPort = () => /redis:\/\/127\.0\.0\.1:(\d+)\D/.exec(printed.stderr);
   try {
-    await until(() => child.exitCode !== null || Boolean(ready() && door()));
+    await until(() => child.exitCode !== null || Boolean(ready() && respPort()));
     assert.equal(child.exitCode, null);
   } catch (cause) {
     await stop("SIGKILL");
     throw new Error(`node ${name} did not start:\n${printed.stderr}`, { cause });
   }
-  return { address: ready()[1], host: "127.0.0.1", port: Number(door()[1]), stop };
+  return { address: ready()[1], host: "127.0.0.1", port: Number(respPort()[1]), stop };
 }

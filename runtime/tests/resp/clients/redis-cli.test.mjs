@@ -1,4 +1,4 @@
-// redis-cli at two nodes, in both versions of the protocol.
+// redis-cli against two nodes, with RESP2 and RESP3.
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
@@ -21,7 +21,7 @@ function start({ host, port }, args, input = "") {
   return cli;
 }
 
-/** Runs redis-cli to its end, and gives its output. */
+/** Runs redis-cli until it exits, and returns its output. */
 async function run(node, args, input) {
   const cli = start(node, args, input);
   const [code] = await cli.closed;
@@ -36,7 +36,7 @@ for (const protocol of [2, 3]) {
     const flags = [`-${protocol}`, ...LOGIN];
     const ask = async (node, ...args) => (await run(node, [...flags, ...args])).trimEnd();
     /** Types each row's command into one redis-cli, and expects the row's other cells as the lines of the reply. */
-    const converse = async (node, rows) => {
+    const expectReplies = async (node, rows) => {
       const typed = rows.map(([command]) => `${command}\n`).join("");
       assert.deepEqual(lines(await run(node, [...flags, "--no-raw"], typed)), rows.flatMap((row) => row.slice(1)));
     };
@@ -44,21 +44,21 @@ for (const protocol of [2, 3]) {
     before(async () => ([a, b] = await startNodes(2)));
     after(() => stopAll([a, b]));
 
-    test("it logs in with the password or as a user, and speaks the version that it asks for", async () => {
+    test("it authenticates by password or as a user, and negotiates the protocol version", async () => {
       assert.equal(await run(a, [`-${protocol}`, "-a", PASSWORD, "ACL", "WHOAMI"]), "default\n");
       assert.equal(await ask(a, "ACL", "WHOAMI"), "web");
       assert.match(await ask(a, "CLIENT", "INFO"), new RegExp(`\\bresp=${protocol}\\b`));
     });
 
-    test("a wrong password is refused", async () => {
+    test("a wrong password is rejected", async () => {
       const cli = start(a, [`-${protocol}`, "-a", "wrong", "GET", "key"]);
       await cli.closed;
       assert.match(cli.stderr, /WRONGPASS/);
       assert.match(cli.stdout + cli.stderr, /NOAUTH/);
     });
 
-    test("replies of the five types are printed as those of a Redis", async () => {
-      await converse(a, [
+    test("replies for all five data types are printed as with Redis", async () => {
+      await expectReplies(a, [
         ["SET string 41", "OK"],
         ["INCR string", "(integer) 42"],
         ["MGET string missing", '1) "42"', "2) (nil)"],
@@ -74,13 +74,13 @@ for (const protocol of [2, 3]) {
       ]);
     });
 
-    test("a value with every byte arrives at the other node", async () => {
+    test("a binary value reaches the other node", async () => {
       assert.equal(await run(a, [...flags, "-x", "SET", "bytes"], BYTES), "OK\n");
       await until(() => run(b, [...flags, "GET", "bytes"]), `${BYTES.toString("latin1")}\n`);
     });
 
     test("MULTI queues commands and EXEC runs them", async () => {
-      await converse(a, [
+      await expectReplies(a, [
         ["MULTI", "OK"],
         ["SET state open", "QUEUED"],
         ["GET state", "QUEUED"],
@@ -88,7 +88,7 @@ for (const protocol of [2, 3]) {
       ]);
     });
 
-    test("a blocked pop gets what is pushed at the other node", async () => {
+    test("a blocking pop receives a push on the other node", async () => {
       const popping = start(b, [...flags, "BLPOP", "jobs", "0"]);
       await until(async () => /^blocked_clients:1\b/m.test(await ask(b, "INFO", "clients")));
       await ask(a, "RPUSH", "jobs", "first");
@@ -103,18 +103,18 @@ for (const protocol of [2, 3]) {
       assert.deepEqual(lines(await ask(a, "--scan", "--pattern", "piped:*")).sort(), keys.sort());
     });
 
-    for (const [subscribe, name, publish, heard] of [
+    for (const [subscribe, name, publish, received] of [
       ["SUBSCRIBE", "news", "PUBLISH", ["message", "news"]],
       ["PSUBSCRIBE", "sp?rt*", "PUBLISH", ["pmessage", "sp?rt*", "sports"]],
       ["SSUBSCRIBE", "shard", "SPUBLISH", ["smessage", "shard"]],
     ]) {
-      test(`${subscribe} hears ${publish} at the other node`, async (t) => {
+      test(`${subscribe} receives ${publish} from the other node`, async (t) => {
         const listening = start(b, [...flags, subscribe, name]);
         t.after(() => listening.child.kill());
         const confirmed = [subscribe.toLowerCase(), name, "1"];
         await until(() => lines(listening.stdout), confirmed);
-        assert.equal(await ask(a, publish, heard.at(-1), "hello"), "1");
-        await until(() => lines(listening.stdout), [...confirmed, ...heard, "hello"]);
+        assert.equal(await ask(a, publish, received.at(-1), "hello"), "1");
+        await until(() => lines(listening.stdout), [...confirmed, ...received, "hello"]);
       });
     }
   });

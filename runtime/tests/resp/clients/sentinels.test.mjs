@@ -1,4 +1,4 @@
-// Clients that have the nodes as their list of sentinels, as in "Client failover" of docs/redis-protocol.md.
+// Clients that use the nodes as their sentinels, as in "Client failover" in docs/redis-protocol.md.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
@@ -17,7 +17,7 @@ const ioredis = (Redis, options) => (sentinels) => {
 const nodeRedis = (RESP) => async (sentinelRootNodes) => {
   const login = { password: PASSWORD };
   const options = { name: "headcount", sentinelRootNodes, nodeClientOptions: login, sentinelClientOptions: login };
-  // It reports each address that does not answer, and goes on to the next.
+  // It reports an error for each unreachable address, then tries the next.
   const redis = await createSentinel({ ...options, RESP }).on("error", () => {}).connect();
   return { redis, close: () => redis.destroy() };
 };
@@ -34,7 +34,7 @@ const portOf = async (redis) => Number(/^tcp_port:(\d+)/m.exec(await redis.info(
 
 for (const [name, connect] of Object.entries(CLIENTS)) {
   for (const signal of ["SIGTERM", "SIGKILL"]) {
-    test(`${name} goes on at the next node after ${signal} of its own`, async (t) => {
+    test(`${name} fails over to the next node after ${signal}`, async (t) => {
       const nodes = await startNodes(2);
       t.after(() => stopAll(nodes));
       const [first, next] = nodes;
@@ -43,7 +43,7 @@ for (const [name, connect] of Object.entries(CLIENTS)) {
       try {
         assert.equal(await portOf(redis), first.port);
         await redis.set("before", "kept");
-        // Only a node that leaves is sure to pass its writes on.
+        // Only a graceful leave guarantees that writes have been replicated.
         if (signal === "SIGKILL") await until(() => witness.get("before"), "kept");
 
         assert.equal(await first.stop(signal), signal === "SIGTERM" ? 0 : null);

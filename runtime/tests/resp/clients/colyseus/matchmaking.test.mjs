@@ -1,4 +1,4 @@
-// Three Colyseus servers, each at its own node, and players with the real SDK. The tests follow each other.
+// Three Colyseus servers, each on its own node, and players using the real SDK. The tests depend on their order.
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import net from "node:net";
@@ -12,8 +12,8 @@ import { until } from "../until.mjs";
 
 const SEATS = 6;
 
-// Seconds. Colyseus makes a second room when the first takes longer, by default half a second. A request that misses
-// the news of the first room waits so long, on a Redis too.
+// In seconds. Colyseus creates a second room if the first takes longer than this (default 0.5). A request that misses
+// the first room's announcement waits this long, with Redis too.
 process.env.COLYSEUS_MAX_CONCURRENT_CREATE_ROOM_WAIT_TIME = "2";
 
 /** Colyseus must know its public address before it listens, so it cannot leave the port to the system. */
@@ -37,7 +37,7 @@ describe("Colyseus with its Redis presence and driver", () => {
     room.reconnection.enabled = false;
     return room;
   };
-  /** So many players ask at once, spread over the servers, and end in one room. Gives their connections. */
+  /** Joins `count` players concurrently across the servers, expects them in one room, and returns their connections. */
   const race = async (asked, map, count = SEATS) => {
     const players = await Promise.all(Array.from({ length: count }, (_, at) => join(asked[at % asked.length], map)));
     assert.equal(roomIds(players).length, 1, `the rooms of ${map}`);
@@ -57,26 +57,26 @@ describe("Colyseus with its Redis presence and driver", () => {
   });
   after(() => stopAll([...(servers ?? []), ...nodes]));
 
-  test("each server knows the others", async () => {
+  test("each server discovers the others", async () => {
     for (const server of servers) await until(() => server.ask("processes"), processIds(servers));
   });
 
-  test("players who ask three servers at once get one room for each map", async () => {
+  test("concurrent joins on three servers create one room for each map", async () => {
     const players = await Promise.all(["desert", "forest", "sea"].map((map) => race(servers, map)));
     assert.equal(roomIds(players.flat()).length, 3);
     await allList(servers, {}, roomIds(players.flat()));
   });
 
-  test("when a room is full, the next players get one more and hear each other in it", async () => {
+  test("when a room is full, the next players share a new one", async () => {
     await allList(servers, { locked: false }, []);
     const players = await race(servers, "desert");
-    const heard = players.map((player) => new Promise((resolve) => player.onMessage("said", resolve)));
+    const received = players.map((player) => new Promise((resolve) => player.onMessage("said", resolve)));
     players[0].send("say", "hello");
-    assert.deepEqual(await Promise.all(heard), Array(SEATS).fill("hello"));
+    assert.deepEqual(await Promise.all(received), Array(SEATS).fill("hello"));
     for (const server of servers) await until(async () => (await server.ask("rooms", { map: "desert" })).length, 2);
   });
 
-  test("each server calls each room", async () => {
+  test("each server can call each room", async () => {
     const rooms = await servers[0].ask("rooms", {});
     assert.equal(rooms.length, 4);
     for (const { roomId, processId } of rooms) {
@@ -86,22 +86,22 @@ describe("Colyseus with its Redis presence and driver", () => {
     }
   });
 
-  test("matchmaking goes on after a node and its server are killed", async () => {
+  test("matchmaking continues after a node and its server are killed", async () => {
     const { roomId: lost } = await join(servers[0], "moon");
     await allList(servers, { map: "moon" }, [lost]);
     const [{ processId }] = await servers[0].ask("rooms", { map: "moon" });
     const dead = servers.findIndex((server) => server.processId === processId);
-    const living = servers.toSpliced(dead, 1);
+    const survivors = servers.toSpliced(dead, 1);
     await stopAll([nodes[dead], servers[dead]]);
 
-    // Colyseus tries the dead server's room, finds that the server does not answer, and takes its rooms off the list.
-    const players = await race(living, "moon", 4);
+    // Colyseus tries the dead server's room, times out, and removes that server's listings.
+    const players = await race(survivors, "moon", 4);
     assert.notEqual(players[0].roomId, lost);
-    await allList(living, { map: "moon" }, roomIds(players));
-    await allList(living, { processId }, []);
-    for (const server of living) await until(() => server.ask("processes"), processIds(living));
+    await allList(survivors, { map: "moon" }, roomIds(players));
+    await allList(survivors, { processId }, []);
+    for (const server of survivors) await until(() => server.ask("processes"), processIds(survivors));
 
-    const [{ roomId }] = await race(living, "river");
-    for (const server of living) assert.equal((await server.ask("describe", roomId)).players, SEATS);
+    const [{ roomId }] = await race(survivors, "river");
+    for (const server of survivors) assert.equal((await server.ask("describe", roomId)).players, SEATS);
   });
 });

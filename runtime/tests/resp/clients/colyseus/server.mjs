@@ -1,10 +1,10 @@
-// A Colyseus server with its own packages for Redis. Nothing here knows that the Redis is a node.
+// A Colyseus server with its standard Redis packages, unaware that it is connected to a headcount node.
 import { Room, Server, matchMaker } from "@colyseus/core";
 import { RedisDriver } from "@colyseus/redis-driver";
 import { RedisPresence } from "@colyseus/redis-presence";
 import { WebSocketTransport } from "@colyseus/ws-transport";
 
-import { answer } from "../answer.mjs";
+import { serveCommands } from "../child.mjs";
 
 const { redis, port, seats } = JSON.parse(process.argv[2]);
 
@@ -28,10 +28,10 @@ const server = new Server({
 server.define("game", Game).filterBy(["map"]);
 await server.listen(port, "127.0.0.1");
 
-const orders = {
+const commands = {
   rooms: (conditions) => matchMaker.query(conditions),
   processes: async () => (await matchMaker.stats.fetchAll()).map(({ processId }) => processId).sort(),
   describe: (roomId) => matchMaker.remoteRoomCall(roomId, "describe", []),
 };
 
-answer(orders, { url: `http://127.0.0.1:${port}`, processId: matchMaker.processId });
+serveCommands(commands, { url: `http://127.0.0.1:${port}`, processId: matchMaker.processId });

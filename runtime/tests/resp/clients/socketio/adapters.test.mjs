@@ -1,4 +1,4 @@
-// Three Socket.IO servers, each at its own node, and guests with the real client. The tests follow each other.
+// Three Socket.IO servers, each on its own node, and guests using the real client. The tests depend on their order.
 import assert from "node:assert/strict";
 import { after, before, describe, test } from "node:test";
 
@@ -29,17 +29,17 @@ for (const [adapter, library] of [
     const guests = new Map();
     let nodes, servers;
 
-    /** Expects that these guests hear a text once, and no others. A last word to all shows that no more is to come. */
-    const reaches = async (names, say, choice) => {
-      for (const { heard } of guests.values()) heard.length = 0;
-      await say("hello", choice);
+    /** Expects exactly these guests to receive a text, once each. A final broadcast marks the end of the messages. */
+    const reaches = async (names, say, target) => {
+      for (const { received } of guests.values()) received.length = 0;
+      await say("hello", target);
       await say("end", {});
-      await until(() => [...guests.values()].every(({ heard }) => heard.includes("end")));
-      for (const [name, { heard }] of guests) {
-        assert.deepEqual(heard, names.includes(name) ? ["hello", "end"] : ["end"], `what ${name} heard`);
+      await until(() => [...guests.values()].every(({ received }) => received.includes("end")));
+      for (const [name, { received }] of guests) {
+        assert.deepEqual(received, names.includes(name) ? ["hello", "end"] : ["end"], `messages received by ${name}`);
       }
     };
-    const from = (server) => (text, choice) => server.ask("say", text, choice);
+    const from = (server) => (text, target) => server.ask("say", text, target);
 
     before(async () => {
       nodes = await startNodes(3);
@@ -49,8 +49,8 @@ for (const [adapter, library] of [
       for (const [guest, { server, rooms }] of Object.entries(GUESTS)) {
         const options = { auth: { guest, rooms }, transports: ["websocket"], forceNew: true, reconnection: false };
         const socket = io(servers[server].url, options);
-        const heard = [];
-        guests.set(guest, { socket: socket.on("said", (text) => heard.push(text)), heard });
+        const received = [];
+        guests.set(guest, { socket: socket.on("said", (text) => received.push(text)), received });
         await new Promise((resolve, reject) => socket.once("welcome", resolve).once("connect_error", reject));
       }
     });
@@ -69,10 +69,10 @@ for (const [adapter, library] of [
       }
     });
 
-    test("bytes arrive as they were", async () => {
+    test("binary data arrives unchanged", async () => {
       const bytes = Array.from({ length: 256 }, (_, byte) => byte);
       await servers[0].ask("sayBytes", bytes);
-      for (const { heard } of guests.values()) await until(() => heard.at(-1), Buffer.from(bytes));
+      for (const { received } of guests.values()) await until(() => received.at(-1), Buffer.from(bytes));
     });
 
     test("fetchSockets finds the guests of all servers", async () => {
@@ -103,16 +103,16 @@ for (const [adapter, library] of [
       });
     }
 
-    test("a killed node's server leaves the count, and then no call waits for it", async () => {
+    test("a killed node's server is no longer counted, and no call waits for it", async () => {
       await stopAll([nodes[2], servers[2]]);
       guests.delete("dan");
       guests.delete("eve");
-      const living = servers.slice(0, 2);
-      for (const server of living) await reaches(["ada", "bob"], from(server), { to: "red" });
-      for (const server of living) await until(() => server.ask("servers"), 2);
+      const survivors = servers.slice(0, 2);
+      for (const server of survivors) await reaches(["ada", "bob"], from(server), { to: "red" });
+      for (const server of survivors) await until(() => server.ask("servers"), 2);
       // The adapters reject these calls when a server that they count does not answer.
-      for (const server of living) assert.deepEqual(await server.ask("guests"), ["ada", "bob", "cleo"]);
-      assert.deepEqual(await living[0].ask("rollCall", "who"), ["b heard who"]);
+      for (const server of survivors) assert.deepEqual(await server.ask("guests"), ["ada", "bob", "cleo"]);
+      assert.deepEqual(await survivors[0].ask("rollCall", "who"), ["b heard who"]);
     });
   });
 }

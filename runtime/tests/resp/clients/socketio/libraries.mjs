@@ -1,4 +1,4 @@
-// The client libraries that Socket.IO's adapters take, each with its defaults.
+// The Redis client libraries that Socket.IO's adapters accept, each with its defaults.
 import { USER } from "../nodes.mjs";
 
 export const connect = {

@@ -1,11 +1,11 @@
-// A Socket.IO server with its own adapter for Redis. Nothing here knows that the Redis is a node.
+// A Socket.IO server with its standard Redis adapter, unaware that it is connected to a headcount node.
 import { once } from "node:events";
 import { createServer } from "node:http";
 
 import { createAdapter, createShardedAdapter } from "@socket.io/redis-adapter";
 import { Server } from "socket.io";
 
-import { answer } from "../answer.mjs";
+import { serveCommands } from "../child.mjs";
 import { connect } from "./libraries.mjs";
 
 const { name, adapter, library, node } = JSON.parse(process.argv[2]);
@@ -24,17 +24,17 @@ io.on("connection", async (socket) => {
   await subscribed();
   socket.emit("welcome");
 });
-io.on("roll call", (question, acknowledge) => acknowledge(`${name} heard ${question}`));
+io.on("roll call", (text, acknowledge) => acknowledge(`${name} heard ${text}`));
 
 await subscribed();
 await once(http.listen(0, "127.0.0.1"), "listening");
 
-const orders = {
+const commands = {
   say: (text, { to = [], except = [] }) => io.to(to).except(except).emit("said", text),
   sayBytes: (bytes) => io.emit("said", Buffer.from(bytes)),
   guests: async (to = []) => (await io.in(to).fetchSockets()).map(({ data }) => data.guest).sort(),
-  rollCall: async (question) => (await io.serverSideEmitWithAck("roll call", question)).sort(),
+  rollCall: async (text) => (await io.serverSideEmitWithAck("roll call", text)).sort(),
   servers: () => io.sockets.adapter.serverCount(),
 };
 
-answer(orders, { url: `http://127.0.0.1:${http.address().port}` });
+serveCommands(commands, { url: `http://127.0.0.1:${http.address().port}` });

@@ -1,4 +1,4 @@
-// The lives of processes, threads and copies of the package: how they begin, and that their nodes end with them.
+// Lifecycle of nodes in processes, worker threads and copies of the package.
 import assert from "node:assert/strict";
 import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
@@ -16,18 +16,18 @@ import { Node } from "headcount";
 import { until } from "./processes.mjs";
 
 const require = createRequire(import.meta.url);
-const home = path.join(path.dirname(fileURLToPath(import.meta.url)), "..");
-const place = fs.mkdtempSync(path.join(os.tmpdir(), "headcount-"));
+const packageRoot = path.join(path.dirname(fileURLToPath(import.meta.url)), "..");
+const directory = fs.mkdtempSync(path.join(os.tmpdir(), "headcount-"));
 let node;
 before(async () => {
   node = await Node.start({ name: "main", listen: "127.0.0.1:0", detectionTime: "1s" });
 });
 after(async () => {
   await node.leave();
-  fs.rmSync(place, { recursive: true });
+  fs.rmSync(directory, { recursive: true });
 });
 
-/** The first of so many ports that are free one after the other. */
+/** Returns the first of `count` consecutive free ports. */
 async function freePorts(count) {
   for (let first = 20_000 + (process.pid % 1_000) * 10; ; first += count) {
     const servers = [];
@@ -44,39 +44,39 @@ const isTaken = (port) =>
     socket.once("connect", () => socket.destroy());
   });
 
-test("processes with the same options find each other, and a successor starts beside its predecessor", async () => {
+test("processes with the same options form a cluster, and a replacement starts alongside them", async () => {
   const script = `
     const { Node } = require("headcount");
     const range = process.argv[1];
     Node.start({ name: "game", listen: range, seeds: [range], detectionTime: "1s" }).then(async (node) => {
       process.stdin.once("data", () => node.leave());
       await node.ready();
-      const tell = () => console.log(node.members().filter(({ state }) => state === "up").map(({ name }) => name).sort().join());
-      node.on("member", tell);
-      tell();
+      const print = () => console.log(node.members().filter(({ state }) => state === "up").map(({ name }) => name).sort().join());
+      node.on("member", print);
+      print();
     });`;
   const first = await freePorts(4);
   const start = () => {
-    const child = spawn(process.execPath, ["-e", script, `127.0.0.1:${first}-${first + 3}`], { cwd: home, stdio: ["pipe", "pipe", "inherit"] });
+    const child = spawn(process.execPath, ["-e", script, `127.0.0.1:${first}-${first + 3}`], { cwd: packageRoot, stdio: ["pipe", "pipe", "inherit"] });
     child.lines = "";
     child.stdout.on("data", (data) => (child.lines += data));
     return child;
   };
-  const sees = (child, ...ports) => until(() => child.lines.trim().split("\n").at(-1) === ports.map((port) => `game:${first + port}`).join());
+  const waitForMembers = (child, ...ports) => until(() => child.lines.trim().split("\n").at(-1) === ports.map((port) => `game:${first + port}`).join());
   const workers = [start(), start(), start()];
-  for (const child of workers) await sees(child, 0, 1, 2);
+  for (const child of workers) await waitForMembers(child, 0, 1, 2);
   const successor = start();
-  await sees(successor, 0, 1, 2, 3);
+  await waitForMembers(successor, 0, 1, 2, 3);
   for (const child of workers) {
     child.stdin.end("leave");
     assert.deepEqual(await once(child, "exit"), [0, null]);
   }
-  await sees(successor, 3);
+  await waitForMembers(successor, 3);
   successor.stdin.end("leave");
   assert.deepEqual(await once(successor, "exit"), [0, null]);
 });
 
-test("the node of a worker thread ends with the thread, whatever that was doing", async () => {
+test("a worker thread's node stops with the thread, in any state", async () => {
   const script = (then) => `
     const { parentPort, workerData } = require("node:worker_threads");
     const { Node } = require("headcount");
@@ -84,12 +84,12 @@ test("the node of a worker thread ends with the thread, whatever that was doing"
       const node = await Node.start({ name: "worker", listen: "127.0.0.1:0", detectionTime: "1s", ...workerData });
       ${then}
     })();`;
-  const lives = [
+  const scenarios = [
     ["is ready", `await node.ready(); await node.presence.owned().set("of the worker", "1"); parentPort.postMessage("up");`],
     ["waits to be ready", `node.presence.owned().set("of the worker", "1"); node.ready(); parentPort.postMessage("up");`],
     ["calls process.exit", `await node.ready(); await node.presence.owned().set("of the worker", "1"); parentPort.postMessage("up"); parentPort.once("message", () => process.exit(0));`],
   ];
-  for (const [what, then] of lives) {
+  for (const [what, then] of scenarios) {
     const worker = new Worker(script(then), { eval: true, workerData: { seeds: [node.me().address, "127.0.0.1:1"], joinTimeout: "10m" } });
     await once(worker, "message");
     await until(() => node.presence.exists("of the worker"));
@@ -99,13 +99,13 @@ test("the node of a worker thread ends with the thread, whatever that was doing"
   }
 });
 
-test("a node that is about to start does not outlive its thread", async () => {
+test("a node that is still starting does not outlive its thread", async () => {
   const port = await freePorts(1);
   const script = `
     const { parentPort, workerData } = require("node:worker_threads");
     require("headcount").Node.start(workerData);
     parentPort.postMessage("starting");`;
-  // It waits for a seed that never comes.
+  // The node waits for a seed that never starts.
   const options = { name: "unborn", listen: `127.0.0.1:${port}`, seeds: ["127.0.0.1:1"], requireJoin: true, joinTimeout: "10m" };
   const worker = new Worker(script, { eval: true, workerData: options });
   await once(worker, "message");
@@ -114,51 +114,51 @@ test("a node that is about to start does not outlive its thread", async () => {
   await until(async () => !(await isTaken(port)));
 });
 
-test("copies of the package in one process do not disturb each other", async () => {
-  const again = () => {
-    for (const file of Object.keys(require.cache)) if (file.startsWith(path.join(home, "dist"))) delete require.cache[file];
+test("copies of the package in one process do not interfere", async () => {
+  const reload = () => {
+    for (const file of Object.keys(require.cache)) if (file.startsWith(path.join(packageRoot, "dist"))) delete require.cache[file];
     return require("headcount");
   };
   const nodes = [];
-  for (const copy of [again(), again(), again()]) nodes.push(await copy.Node.start({ listen: "127.0.0.1:0", seeds: [node.me().address] }));
-  const heard = nodes.map(() => []);
+  for (const copy of [reload(), reload(), reload()]) nodes.push(await copy.Node.start({ listen: "127.0.0.1:0", seeds: [node.me().address] }));
+  const received = nodes.map(() => []);
   const subscriptions = [];
-  for (const [index, { presence }] of nodes.entries()) subscriptions.push(await presence.subscribe("news", (news) => heard[index].push(news)));
+  for (const [index, { presence }] of nodes.entries()) subscriptions.push(await presence.subscribe("news", (news) => received[index].push(news)));
   subscriptions[0].end();
   await until(async () => (await node.presence.publish("news", "who hears this?")) === 2);
-  await until(() => heard[1].length > 0 && heard[2].length > 0);
-  // A node of one copy serves an adapter of another.
-  const { HeadcountPresence } = (again(), require("headcount/colyseus"));
+  await until(() => received[1].length > 0 && received[2].length > 0);
+  // A node from one copy works with an adapter from another.
+  const { HeadcountPresence } = (reload(), require("headcount/colyseus"));
   const presence = new HeadcountPresence(nodes[1]);
   await presence.set("by another copy", "1");
   assert.equal(await nodes[1].presence.get("by another copy"), "1");
   for (const each of nodes) await each.leave();
 });
 
-test("a second installation works beside the first, and says that their nodes are not the same", async () => {
-  for (const part of ["dist", "native", "package.json"]) fs.cpSync(path.join(home, part), path.join(place, "node_modules/headcount", part), { recursive: true });
-  const other = createRequire(path.join(place, "x.js"))("headcount");
+test("a second installation works, but its nodes are rejected by the first", async () => {
+  for (const part of ["dist", "native", "package.json"]) fs.cpSync(path.join(packageRoot, part), path.join(directory, "node_modules/headcount", part), { recursive: true });
+  const other = createRequire(path.join(directory, "x.js"))("headcount");
   const theirs = await other.Node.start({ name: "other", listen: "127.0.0.1:0", seeds: [node.me().address] });
   await theirs.ready();
   await theirs.presence.set("from the other", "1");
   await until(() => node.presence.get("from the other"));
   const { HeadcountPresence } = require("headcount/colyseus");
-  await assert.rejects(new HeadcountPresence(theirs).node, /install the package once/);
+  await assert.rejects(new HeadcountPresence(theirs).node, /install the package only once/);
   await theirs.leave();
 });
 
-test("loading the package looks up no names of open connections", () => {
+test("loading the package does not resolve the host names of open connections", () => {
   const script = `process.report.getReport = () => { throw new Error("it looks up names"); }; require("headcount");`;
-  const ran = spawnSync(process.execPath, ["-e", script], { cwd: home, encoding: "utf8" });
-  assert.equal(ran.status, 0, ran.stderr);
+  const result = spawnSync(process.execPath, ["-e", script], { cwd: packageRoot, encoding: "utf8" });
+  assert.equal(result.status, 0, result.stderr);
 });
 
-test("a bundle says that the package has to stay outside", () => {
-  // What bundlers make of it: the same code under another name.
-  const bundle = path.join(place, "server.js");
-  fs.copyFileSync(path.join(home, "dist/outside.js"), bundle);
-  assert.throws(() => require(bundle), /keep the package external/);
+test("loading from a bundle fails and says to mark the package as external", () => {
+  // Simulate a bundle: the same code under another file name.
+  const bundle = path.join(directory, "server.js");
+  fs.copyFileSync(path.join(packageRoot, "dist/bundle-check.js"), bundle);
+  assert.throws(() => require(bundle), /mark the package as external/);
   const asModule = fs.readFileSync(bundle, "utf8").replace(/^.*exports.*$/m, "");
-  const ran = spawnSync(process.execPath, ["--input-type=module", "-e", asModule], { encoding: "utf8" });
-  assert.match(ran.stderr, /keep the package external/);
+  const result = spawnSync(process.execPath, ["--input-type=module", "-e", asModule], { encoding: "utf8" });
+  assert.match(result.stderr, /mark the package as external/);
 });

@@ -1,4 +1,4 @@
-// Three processes of one server program. Each gets a port for its page, one for its node, and one more.
+// Starts three processes of an example. Each gets three ports: for its page, its node and its game server.
 import { fork } from "node:child_process";
 import { once } from "node:events";
 import net from "node:net";
@@ -17,7 +17,7 @@ const servers = nodes.map((listen, index) => {
   const options = { name: `server-${index + 1}`, listen, seeds: nodes };
   return fork(new URL(`${process.argv[2]}/server.mjs`, import.meta.url), [String(ports[index]), JSON.stringify(options), String(ports[index + 6])]);
 });
-// Ctrl-C reaches them too, and they leave.
+// Forward signals, so that the servers leave gracefully.
 for (const signal of ["SIGINT", "SIGTERM"]) process.on(signal, () => servers.forEach((server) => server.kill("SIGTERM")));
 await Promise.all(servers.map((server) => once(server, "message")));
-console.log(`open these pages, each of another process:\n${ports.slice(0, 3).map((port) => `  http://127.0.0.1:${port}/`).join("\n")}`);
+console.log(`open these pages, each served by a different process:\n${ports.slice(0, 3).map((port) => `  http://127.0.0.1:${port}/`).join("\n")}`);

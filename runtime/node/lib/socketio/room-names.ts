@@ -2,7 +2,7 @@
 import type { Room, SocketId } from "socket.io-adapter";
 
 /** Converts a room name to a string. A client may have supplied any value, even an object whose conversion throws. */
-export function textOf(room: unknown): string {
+export function roomToString(room: unknown): string {
   return typeof room === "string" || typeof room === "number" ? String(room) : Object.prototype.toString.call(room);
 }
 
@@ -13,7 +13,7 @@ function otherForm(room: unknown): unknown {
 }
 
 /** Returns the form of a room name, string or number, that a collection contains. */
-export function formIn(names: { has(name: Room): boolean }, room: Room): Room {
+export function storedForm(names: { has(name: Room): boolean }, room: Room): Room {
   if (names.has(room)) return room;
   const other = otherForm(room) as Room;
   return names.has(other) ? other : room;
@@ -24,19 +24,19 @@ export class RoomMap extends Map<Room, Set<SocketId>> {
   readonly #forms = { has: (room: Room): boolean => super.has(room) };
 
   override has(room: Room): boolean {
-    return super.has(formIn(this.#forms, room));
+    return super.has(storedForm(this.#forms, room));
   }
 
   override get(room: Room): Set<SocketId> | undefined {
-    return super.get(formIn(this.#forms, room));
+    return super.get(storedForm(this.#forms, room));
   }
 
   override set(room: Room, sockets: Set<SocketId>): this {
-    return super.set(formIn(this.#forms, room), sockets);
+    return super.set(storedForm(this.#forms, room), sockets);
   }
 
   override delete(room: Room): boolean {
-    return super.delete(formIn(this.#forms, room));
+    return super.delete(storedForm(this.#forms, room));
   }
 }
 

@@ -1,11 +1,11 @@
-// Three Socket.IO servers in processes of their own, and clients.
+// Socket.IO servers in child processes, and their clients.
 import { once } from "node:events";
 
 import { io as connect } from "socket.io-client";
 
 import { start, until } from "../processes.mjs";
 
-/** A server on a node, or over a Redis when `redis` is its port. */
+/** Starts a server with the headcount adapter, or with the Redis adapter if `redis` is a port. */
 export const server = (name, seeds, { redis, ...io } = {}) =>
   start("socketio/server.mjs", { node: { name, listen: "127.0.0.1:0", seeds, detectionTime: "1s" }, redis, io });
 
@@ -14,20 +14,20 @@ const clients = [];
 export async function client({ port }, namespace = "/") {
   const socket = connect(`http://127.0.0.1:${port}${namespace}`, { transports: ["websocket"], reconnection: false, forceNew: true });
   clients.push(socket);
-  socket.heard = [];
-  socket.onAny((...event) => socket.heard.push(event));
+  socket.received = [];
+  socket.onAny((...event) => socket.received.push(event));
   await once(socket, "connect");
   return socket;
 }
 
-/** The connection of a client breaks. */
-export async function breakOff(socket) {
+/** Closes a client's transport, as a network failure would. */
+export async function dropConnection(socket) {
   socket.io.engine.close();
   await until(() => !socket.connected);
 }
 
-/** A client comes back, to another server or to the same. */
-export async function comeBack(socket, { port }) {
+/** Reconnects a client, to the same server or another. */
+export async function reconnect(socket, { port }) {
   socket.io.uri = `http://127.0.0.1:${port}`;
   socket.connect();
   await once(socket, "connect");
@@ -37,8 +37,8 @@ export const closeAll = () => clients.forEach((socket) => socket.close());
 
 export const join = (socket, room) => socket.emitWithAck("join", room);
 
-/** Three servers that know each other. */
-export async function three(options) {
+/** Starts three servers and waits until they have discovered each other. */
+export async function startThreeServers(options) {
   const a = await server("a", [], options);
   const all = [a, ...(await Promise.all(["b", "c"].map((name) => server(name, [a.address], options))))];
   for (const one of all) await until(async () => (await one.ask("servers")) === 3);
@@ -46,6 +46,6 @@ export async function three(options) {
 }
 
 /** Waits until all servers know how many sockets are in a room. */
-export async function known(all, room, count) {
+export async function waitForRoomSize(all, room, count) {
   for (const one of all) await until(async () => (await one.ask("sockets", room)).length === count);
 }

@@ -2,16 +2,16 @@
 // to a room while it was a member.
 import type { Room, SocketId } from "socket.io-adapter";
 
-import type { Stay } from "./messages.js";
+import type { RoomInterval } from "./messages.js";
 
-interface Dated extends Stay {
+interface TimedInterval extends RoomInterval {
   from: string;
   joinedAt: number;
   leftAt?: number;
 }
 
-export class Stays {
-  readonly #stays = new Map<SocketId, Dated[]>();
+export class RoomHistory {
+  readonly #intervals = new Map<SocketId, TimedInterval[]>();
   readonly #duration: number;
 
   /** `duration` is how long history is kept, in milliseconds. */
@@ -21,27 +21,27 @@ export class Stays {
 
   /** Records that a client joined a room at offset `from`. */
   join(id: SocketId, room: Room, from: string): void {
-    const stays = this.#stays.get(id);
-    const stay = { room, from, joinedAt: performance.now() };
-    if (stays) stays.push(stay);
-    else this.#stays.set(id, [stay]);
+    const intervals = this.#intervals.get(id);
+    const interval = { room, from, joinedAt: performance.now() };
+    if (intervals) intervals.push(interval);
+    else this.#intervals.set(id, [interval]);
   }
 
   leave(id: SocketId, room: Room, until: string): void {
     const now = performance.now();
-    const stays = (this.#stays.get(id) ?? []).filter(({ leftAt }) => leftAt === undefined || this.#isRecent(leftAt));
-    for (const stay of stays) if (stay.room === room && stay.leftAt === undefined) Object.assign(stay, { until, leftAt: now });
-    this.#stays.set(id, stays);
+    const intervals = (this.#intervals.get(id) ?? []).filter(({ leftAt }) => leftAt === undefined || this.#isRecent(leftAt));
+    for (const interval of intervals) if (interval.room === room && interval.leftAt === undefined) Object.assign(interval, { until, leftAt: now });
+    this.#intervals.set(id, intervals);
   }
 
   /** Returns the client's current and recently ended memberships. */
-  of(id: SocketId): Stay[] {
-    const recent = (this.#stays.get(id) ?? []).filter(({ leftAt }) => leftAt === undefined || this.#isRecent(leftAt));
+  of(id: SocketId): RoomInterval[] {
+    const recent = (this.#intervals.get(id) ?? []).filter(({ leftAt }) => leftAt === undefined || this.#isRecent(leftAt));
     return recent.map(({ room, from, until, joinedAt }) => ({ room, ...(this.#isRecent(joinedAt) && { from }), ...(until !== undefined && { until }) }));
   }
 
-  forget(id: SocketId): void {
-    this.#stays.delete(id);
+  remove(id: SocketId): void {
+    this.#intervals.delete(id);
   }
 
   #isRecent(time: number): boolean {

@@ -2,23 +2,23 @@
 // room, and the others wait for it.
 import { createHash } from "node:crypto";
 
-import type { HeadcountError } from "../mail.js";
+import type { HeadcountError } from "../errors.js";
 import type { Presence } from "../presence.js";
-import { Homes, isRefused, isUnknown } from "./homes.js";
+import { HomeRetry, isRetryable, isOutcomeUnknown } from "./retry.js";
 import { warn } from "./warnings.js";
 
 /** A field longer than this many characters is replaced by its hash. */
-const LONG = 4096;
+const MAX_FIELD_LENGTH = 4096;
 
 interface Count {
   /** The number of requests in this process. */
-  here: number;
+  local: number;
   /** How many of them were counted only locally, not by a home node. */
-  alone: number;
+  localOnly: number;
 }
 
-export class Counts {
-  readonly #homes = new Homes();
+export class RequestCounter {
+  readonly #retry = new HomeRetry();
   readonly #counts = new Map<string, Count>();
   readonly #presence: () => Promise<Pick<Presence, "hincrbyex">>;
 
@@ -36,28 +36,28 @@ export class Counts {
    */
   async add(key: string, field: string, by: number, seconds: number): Promise<number> {
     // Clients choose the field, so it can have any length.
-    if (field.length > LONG) field = createHash("sha256").update(field).digest("hex");
+    if (field.length > MAX_FIELD_LENGTH) field = createHash("sha256").update(field).digest("hex");
     const name = JSON.stringify([key, field]);
-    const count = this.#counts.get(name) ?? { here: 0, alone: 0 };
-    const here = (count.here += by);
-    if (here === 0) this.#counts.delete(name);
+    const count = this.#counts.get(name) ?? { local: 0, localOnly: 0 };
+    const local = (count.local += by);
+    if (local === 0) this.#counts.delete(name);
     else this.#counts.set(name, count);
 
-    if (by < 0 && count.alone > 0) {
-      count.alone += by;
-      return here;
+    if (by < 0 && count.localOnly > 0) {
+      count.localOnly += by;
+      return local;
     }
-    const mayRepeat = (error: HeadcountError): boolean => isRefused(error) || (by > 0 && isUnknown(error));
+    const canRetry = (error: HeadcountError): boolean => isRetryable(error) || (by > 0 && isOutcomeUnknown(error));
     try {
-      return await this.#homes.ask(async () => (await this.#presence()).hincrbyex(key, field, by, seconds), mayRepeat);
+      return await this.#retry.run(async () => (await this.#presence()).hincrbyex(key, field, by, seconds), canRetry);
     } catch (error) {
       if (by > 0) {
-        count.alone += by;
-        warn(`this process counts the requests for a room of ${key} alone, so another one may make a second room`, error);
+        count.localOnly += by;
+        warn(`could not increment ${key} cluster-wide; counting room requests locally, so another process may create a duplicate room`, error);
       } else {
-        warn(`a request for a room of ${key} may still be counted, so the next one waits a moment`, error);
+        warn(`could not decrement ${key}; the next room request may be delayed briefly`, error);
       }
-      return here;
+      return local;
     }
   }
 }
