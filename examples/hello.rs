@@ -15,14 +15,14 @@ async fn main() -> Result<(), Box<dyn Error>> {
     second.ready().await?;
     println!("game-1 and game-2 have found each other");
 
-    let (here, there) = (first.presence(), second.presence());
-    here.sadd("lobby", ["alice", "bob"]).await?;
-    let took = until("game-2 sees bob", async || there.sismember("lobby", "bob").await).await?;
-    println!("game-1 added alice and bob to the lobby; game-2 saw them after {took:?}");
+    let (presence_one, presence_two) = (first.presence(), second.presence());
+    presence_one.sadd("lobby", ["alice", "bob"]).await?;
+    let elapsed = until("game-2 sees bob", async || presence_two.sismember("lobby", "bob").await).await?;
+    println!("game-1 added alice and bob to the lobby; game-2 saw them after {elapsed:?}");
 
-    let mut chat = there.subscribe("chat").await?;
-    let heard_by = here.publish("chat", "hello all").await?;
-    assert_eq!(heard_by, 1);
+    let mut chat = presence_two.subscribe("chat").await?;
+    let receivers = presence_one.publish("chat", "hello all").await?;
+    assert_eq!(receivers, 1);
     match chat.recv().await {
         Some(Event::Message { payload, .. }) => {
             assert_eq!(payload, "hello all");

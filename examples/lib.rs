@@ -45,7 +45,7 @@ mod manual {
 }
 
 /// The longest wait for a condition.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Polls a condition until it is true, and returns how long that took.
 ///
@@ -54,11 +54,11 @@ const PATIENCE: Duration = Duration::from_secs(30);
 ///
 /// # Panics
 /// If the condition is still false after 30 seconds.
-pub async fn until(what: &str, yes: impl AsyncFn() -> Result<bool, Error>) -> Result<Duration, Error> {
-    let asked = Instant::now();
-    while !yes().await? {
-        assert!(asked.elapsed() < PATIENCE, "timed out after {PATIENCE:?} waiting until {what}");
+pub async fn until(what: &str, condition: impl AsyncFn() -> Result<bool, Error>) -> Result<Duration, Error> {
+    let started = Instant::now();
+    while !condition().await? {
+        assert!(started.elapsed() < TIMEOUT, "timed out after {TIMEOUT:?} waiting until {what}");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    Ok(asked.elapsed())
+    Ok(started.elapsed())
 }

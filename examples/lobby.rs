@@ -10,7 +10,7 @@ use headcount_examples::until;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let mut nodes = start(["game-1", "game-2", "game-3"]).await?;
+    let mut nodes = start_cluster(["game-1", "game-2", "game-3"]).await?;
     for (node, players) in nodes.iter().zip([["alice", "bob"], ["carol", "dave"], ["erin", "frank"]]) {
         let presence = node.presence();
         let owned = presence.owned();
@@ -22,15 +22,15 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let watcher = nodes[0].presence();
     // This is each node's last write, so its earlier writes have arrived too.
     until("all players are counted", async || Ok(watcher.get("logins").await?.as_deref() == Some(&b"6"[..]))).await?;
-    show(&watcher).await?;
+    print_online(&watcher).await?;
 
     println!("game-3 crashes");
     if let Some(third) = nodes.pop() {
         third.kill();
     }
-    let took = until("erin and frank are gone", async || Ok(watcher.scard("online").await? == 4)).await?;
-    println!("after {:.1} s its players are no longer listed:", took.as_secs_f64());
-    show(&watcher).await?;
+    let elapsed = until("erin and frank are gone", async || Ok(watcher.scard("online").await? == 4)).await?;
+    println!("after {:.1} s its players are no longer listed:", elapsed.as_secs_f64());
+    print_online(&watcher).await?;
 
     assert!(watcher.sismember("online", "alice").await? && !watcher.sismember("online", "erin").await?);
     assert_eq!(watcher.hget("players-of", "game-3").await?, None);
@@ -44,7 +44,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 }
 
 /// Starts nodes, each with the ones before it as its seeds.
-async fn start(names: [&str; 3]) -> Result<Vec<Node>, Box<dyn Error>> {
+async fn start_cluster(names: [&str; 3]) -> Result<Vec<Node>, Box<dyn Error>> {
     let mut nodes: Vec<Node> = Vec::new();
     for name in names {
         let seeds: Vec<String> = nodes.iter().map(|node| node.me().addr.to_string()).collect();
@@ -56,7 +56,7 @@ async fn start(names: [&str; 3]) -> Result<Vec<Node>, Box<dyn Error>> {
 }
 
 /// Prints who is online, by node.
-async fn show(presence: &ClusterPresence) -> Result<(), headcount::Error> {
+async fn print_online(presence: &ClusterPresence) -> Result<(), headcount::Error> {
     let mut players = presence.hgetall("players-of").await?;
     players.sort();
     for (node, players) in players {

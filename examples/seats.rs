@@ -43,14 +43,14 @@ async fn take_seat(presence: &ClusterPresence, player: &str, has_bug: bool) -> R
     unreachable!("there is always one more seat")
 }
 
-fn story(world: &mut World) {
+fn scenario(world: &mut World) {
     world.start_all();
     for player in 0..PLAYERS {
         let node = ["n0", "n1", "n2"][player % 3];
-        let waits = async move |presence: ClusterPresence| {
+        let enqueue = async move |presence: ClusterPresence| {
             presence.sadd(format!("waiting:{node}"), format!("player-{player}")).await
         };
-        world.on(node, waits).expect("a node accepts writes at any time");
+        world.on(node, enqueue).expect("a node accepts writes at any time");
         match player {
             10 => world.partition(&["n0"], &["n1", "n2", "n3", "n4"]),
             20 => world.heal(),
@@ -84,7 +84,7 @@ fn main() {
     for seed in seeds(1..11) {
         let simulation = Simulation::new(seed).nodes(5).latency(Duration::from_millis(1)..Duration::from_millis(20));
         let simulation = simulation.configure(|config| config.home_requires = HomeRequires::Majority);
-        simulation.node(move |server| serve(server, has_bug)).run_twice(story);
+        simulation.node(move |server| serve(server, has_bug)).run_twice(scenario);
         println!("seed {seed}: {PLAYERS} players, a partition and a crash, and no seat was assigned twice");
     }
 }

@@ -17,24 +17,24 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let mut room = first.presence().watch_presences("room:1").await?;
     let on_her_phone = first.presence().track("room:1", "alice", "phone").await?;
-    println!("alice connects to game-1:  {}", next(&mut room).await?);
+    println!("alice connects to game-1:  {}", next_change(&mut room).await?);
     let _at_her_desk = second.presence().track("room:1", "alice", "desk").await?;
     let _bob = second.presence().track("room:1", "bob", "phone").await?;
-    println!("both connect to game-2:    {}", next(&mut room).await?);
+    println!("both connect to game-2:    {}", next_change(&mut room).await?);
 
     second.kill();
-    println!("game-2 crashes:            {}", next(&mut room).await?);
+    println!("game-2 crashes:            {}", next_change(&mut room).await?);
     let present = first.presence().presences("room:1").await?;
     assert!(present.into_keys().eq(["alice"]), "she is still there on her phone");
     drop(on_her_phone);
-    println!("alice's phone disconnects: {}", next(&mut room).await?);
+    println!("alice's phone disconnects: {}", next_change(&mut room).await?);
     assert!(first.presence().presences("room:1").await?.is_empty());
     first.leave().await;
     Ok(())
 }
 
 /// Waits until a player arrives in the room or leaves it, and describes the change.
-async fn next(room: &mut PresenceDiffs) -> Result<String, Box<dyn Error>> {
+async fn next_change(room: &mut PresenceDiffs) -> Result<String, Box<dyn Error>> {
     loop {
         let diff = room.recv().await.ok_or("the node has stopped")?;
         if !diff.arrived.is_empty() || !diff.gone.is_empty() {

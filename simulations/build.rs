@@ -12,17 +12,18 @@ const SOURCES: [&str; 6] = ["../Cargo.lock", "../Cargo.toml", "../cluster", "../
 
 fn main() {
     println!("cargo:rerun-if-env-changed=HEADCOUNT_COMMIT");
-    let told = std::env::var("HEADCOUNT_COMMIT").ok().filter(|commit| !commit.is_empty());
-    if let Some(told) = told {
-        return println!("cargo:rustc-env=HEADCOUNT_COMMIT={told}");
+    let from_env = std::env::var("HEADCOUNT_COMMIT").ok().filter(|commit| !commit.is_empty());
+    if let Some(from_env) = from_env {
+        return println!("cargo:rustc-env=HEADCOUNT_COMMIT={from_env}");
     }
     if std::env::var("PROFILE").is_ok_and(|profile| profile == "debug") {
         return println!("cargo:rustc-env=HEADCOUNT_COMMIT=unknown, a debug build of {}", env!("CARGO_PKG_VERSION"));
     }
     println!("cargo:rustc-env=HEADCOUNT_COMMIT={}", commit().as_deref().unwrap_or("unknown"));
     // Rerun when git's record of the checkout changes, or any of the sources.
-    let of_git = ["HEAD", "logs/HEAD", "index"].into_iter().filter_map(|file| git(&["rev-parse", "--git-path", file]));
-    for path in of_git.chain(SOURCES.map(str::to_owned)).filter(|path| Path::new(path).exists()) {
+    let git_files =
+        ["HEAD", "logs/HEAD", "index"].into_iter().filter_map(|file| git(&["rev-parse", "--git-path", file]));
+    for path in git_files.chain(SOURCES.map(str::to_owned)).filter(|path| Path::new(path).exists()) {
         println!("cargo:rerun-if-changed={path}");
     }
 }
@@ -37,7 +38,7 @@ fn commit() -> Option<String> {
     Some(if is_changed { format!("{commit}, with changes that are not committed") } else { commit })
 }
 
-/// Runs git and returns its output, or `None` if git is missing or this is not a repository.
+/// Runs git and returns its output, or `Disconnected` if git is missing or this is not a repository.
 fn git(arguments: &[&str]) -> Option<String> {
     let output = Command::new("git").args(arguments).output().ok().filter(|output| output.status.success())?;
     Some(String::from_utf8(output.stdout).ok()?.trim().to_owned())

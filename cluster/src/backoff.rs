@@ -23,7 +23,7 @@ impl Backoff {
     }
 
     /// Returns the next delay.
-    pub fn next_wait<R: Rng>(&mut self, rng: &mut R) -> Duration {
+    pub fn next_delay<R: Rng>(&mut self, rng: &mut R) -> Duration {
         self.next_span().mul_f64(rng.random_range(0.5..1.0))
     }
 
@@ -53,10 +53,10 @@ mod tests {
         let mut rng = SmallRng::seed_from_u64(1);
         let mut backoff = Backoff::new(ms(100), ms(1_000));
         for span in [100, 200, 400, 800, 1_000, 1_000] {
-            let wait = backoff.next_wait(&mut rng);
+            let wait = backoff.next_delay(&mut rng);
             assert!(wait >= ms(span / 2) && wait < ms(span), "{wait:?} of {span} ms");
         }
         backoff.reset();
-        assert!(backoff.next_wait(&mut rng) < ms(100));
+        assert!(backoff.next_delay(&mut rng) < ms(100));
     }
 }

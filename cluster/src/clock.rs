@@ -119,7 +119,7 @@ impl ClusterClock {
     }
 
     /// Sets the offset from the machine's current clock, in milliseconds. It replaces the previous correction.
-    pub fn correct(&self, by_ms: i64) {
+    pub fn set_correction(&self, by_ms: i64) {
         let mut anchor = self.lock_anchor();
         self.correction_ms.store(by_ms, Ordering::Relaxed);
         self.set_anchor(&mut anchor, self.corrected());
@@ -131,7 +131,7 @@ impl ClusterClock {
 
     /// The slow path for a reading far from the anchor: either the clock was stepped or the anchor is old.
     #[cold]
-    fn checked(&self) -> WallMs {
+    fn now_slow(&self) -> WallMs {
         let mut anchor = self.lock_anchor();
         let monotonic = self.machine.monotonic();
         let time = self.corrected();
@@ -159,7 +159,7 @@ impl WallClock for ClusterClock {
     fn now(&self) -> WallMs {
         let time = self.corrected();
         let is_plausible = time.0.wrapping_sub(self.anchor_ms.load(Ordering::Relaxed)) <= MAX_STEP_MS;
-        if is_plausible { time } else { self.checked() }
+        if is_plausible { time } else { self.now_slow() }
     }
 }
 
@@ -179,7 +179,7 @@ pub enum ClockStatus {
     #[default]
     Unchecked = 0,
     /// The node had no peer to compare with, and relies on its own clock.
-    Assumed = 1,
+    Trusted = 1,
     /// The node has compared its clock with its peers' clocks.
     Compared = 2,
 }
@@ -263,9 +263,9 @@ mod tests {
 
     /// A machine's wall clock and its monotonic clock, in milliseconds.
     #[derive(Debug)]
-    struct Manual(Mutex<(u64, u64)>);
+    struct ManualClock(Mutex<(u64, u64)>);
 
-    impl WallClock for Manual {
+    impl WallClock for ManualClock {
         fn now(&self) -> WallMs {
             WallMs(self.0.lock().unwrap().0)
         }
@@ -284,12 +284,12 @@ mod tests {
             (100, 100, 50_107),
             (110_000, 60_000, 110_007),
         ] {
-            let machine = Arc::new(Manual(Mutex::new((50_000, 0))));
+            let machine = Arc::new(ManualClock(Mutex::new((50_000, 0))));
             let clock = ClusterClock::new(Arc::clone(&machine) as _);
-            clock.correct(7);
+            clock.set_correction(7);
             *machine.0.lock().unwrap() = (wall, monotonic);
             assert_eq!(clock.now(), WallMs(expected));
-            clock.correct(0);
+            clock.set_correction(0);
             assert_eq!(clock.now(), WallMs(wall), "a new correction accepts the step");
         }
     }

@@ -17,17 +17,17 @@ use tracing::{error, info, warn};
 
 use crate::clock::WallClock;
 use crate::config::ClusterConfig;
-use crate::core::{Core, Parting};
+use crate::core::{Core, LeaveOutcome};
 use crate::counters::ClusterStats;
 use crate::error::StartError;
 use crate::event::ClusterEvent;
-use crate::gossip::{Detoured, Gossip, LiveWatch};
+use crate::gossip::{FallbackMessage, Gossip, LiveWatch};
 use crate::id::Origin;
 use crate::limits::{MAX_INCARNATIONS, WARN_INCARNATIONS};
 use crate::link::Link;
 use crate::member::{GoneReason, Member, MemberDetails, MemberState};
 use crate::net::admission::Client;
-use crate::net::events::EventGate;
+use crate::net::events::EventSender;
 use crate::net::hub::Hub;
 use crate::net::{Datagrams, Listener, World, listener};
 use crate::ports;
@@ -66,30 +66,30 @@ impl Cluster {
         mut config: ClusterConfig,
         world: World,
         rank: impl Fn(u16) -> R,
-    ) -> Result<Bound, StartError> {
+    ) -> Result<BoundNode, StartError> {
         config.validate()?;
-        let world = world.sealed(config.keyring.as_ref(), &config.cluster);
+        let world = world.encrypted(config.keyring.as_ref(), &config.cluster);
         let (listener, datagrams) = bind(&config, &world, rank).await?;
         let bound = listener.local_addr().map_err(|source| StartError::bind("TCP", config.listen, source))?;
-        config.settle(bound);
-        Ok(Bound { config, world, sockets: (listener, datagrams) })
+        config.apply_bound_addr(bound);
+        Ok(BoundNode { config, world, sockets: (listener, datagrams) })
     }
 
     /// The second half of [`start`](Self::start).
-    pub async fn join(bound: Bound) -> Result<(Self, mpsc::Receiver<ClusterEvent>), StartError> {
-        let Bound { config, world, sockets: (listener, datagrams) } = bound;
-        let (events, receiver) = EventGate::new();
-        let (tell, started) = oneshot::channel();
+    pub async fn join(bound: BoundNode) -> Result<(Self, mpsc::Receiver<ClusterEvent>), StartError> {
+        let BoundNode { config, world, sockets: (listener, datagrams) } = bound;
+        let (events, receiver) = EventSender::new();
+        let (started_tx, started) = oneshot::channel();
         // From here on an early return drops the cluster, and with it every task.
-        let (to_links, detoured) = Gossip::detour();
-        let cluster = Self { hub: Rc::new(Hub::new(config, world, events, tell, to_links)) };
+        let (to_links, fallback) = Gossip::fallback_channel();
+        let cluster = Self { hub: Rc::new(Hub::new(config, world, events, started_tx, to_links)) };
         let hub = &cluster.hub;
-        hub.spawn(carry_over_links(Rc::clone(hub), detoured));
+        hub.spawn(forward_tcp_fallback(Rc::clone(hub), fallback));
         let pumping = Rc::clone(hub);
         hub.spawn(async move { pumping.events.pump().await });
         hub.spawn(listener::run(Rc::clone(hub), listener));
         hub.drive(|core, _| core.start());
-        hub.spawn(follow(Rc::clone(hub), datagrams));
+        hub.spawn(run_main_loop(Rc::clone(hub), datagrams));
         started.await.unwrap_or_else(|_| Err(StartError::Gossip("its task has ended".to_owned())))?;
         let me = hub.me();
         info!(node = %me.node, addr = %me.addr, incarnation = %me.incarnation, cluster = hub.config.cluster,
@@ -113,8 +113,8 @@ impl Cluster {
 
     /// Returns the details of the other members that are not Gone, sorted by name.
     pub fn details(&self) -> Vec<MemberDetails> {
-        let silent = self.hub.datagram_counters.silent.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        self.hub.read(|core| core.details(self.hub.now(), &silent))
+        let udp_blocked = self.hub.datagram_counters.udp_blocked.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        self.hub.read(|core| core.details(self.hub.now(), &udp_blocked))
     }
 
     /// Returns the remembered Gone origins, oldest first. There are at most [`MAX_FENCED`](crate::limits::MAX_FENCED).
@@ -144,8 +144,8 @@ impl Cluster {
 
     /// Records that the layer above has started to rely on this node's clock without a peer to compare with. A node
     /// that joins later adopts this node's time.
-    pub fn assume_clock(&self) {
-        self.hub.drive(|core, _| core.assume_clock());
+    pub fn trust_clock(&self) {
+        self.hub.drive(|core, _| core.trust_clock());
     }
 
     /// Returns a snapshot of the counters.
@@ -162,14 +162,14 @@ impl Cluster {
     /// Leaves gracefully: flushes the links, sends a leave frame and waits for each peer to acknowledge it.
     /// Everything stops when they have, or at the deadline. No more events are emitted, so the caller need not drain
     /// them.
-    pub async fn leave(self, deadline: Duration) -> Parting {
+    pub async fn leave(self, deadline: Duration) -> LeaveOutcome {
         let hub = &self.hub;
-        hub.events.silence();
+        hub.events.mute();
         hub.drive(|core, now| core.leave(now, deadline));
-        let parting = loop {
+        let outcome = loop {
             let progress = hub.progressed.notified();
-            if let Some(parting) = hub.read(Core::parting) {
-                break parting;
+            if let Some(outcome) = hub.read(Core::leave_outcome) {
+                break outcome;
             }
             progress.await;
         };
@@ -178,7 +178,7 @@ impl Cluster {
         if let Some(gossip) = hub.gossip() {
             gossip.stop(GOSSIP_STOP_TIMEOUT).await;
         }
-        parting
+        outcome
     }
 }
 
@@ -199,14 +199,14 @@ impl fmt::Debug for Cluster {
 }
 
 /// A node that has bound its port but does not respond yet.
-pub struct Bound {
+pub struct BoundNode {
     /// The configuration, with the name and address derived from the bound port.
     pub config: ClusterConfig,
     world: World,
     sockets: Sockets,
 }
 
-impl fmt::Debug for Bound {
+impl fmt::Debug for BoundNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Bound").field("node", &self.config.node).finish_non_exhaustive()
     }
@@ -216,7 +216,7 @@ type Sockets = (Box<dyn Listener>, Arc<dyn Datagrams>);
 
 /// Binds the first free port of the range, ordered by rank and then by number.
 async fn bind<R: Ord>(config: &ClusterConfig, world: &World, rank: impl Fn(u16) -> R) -> Result<Sockets, StartError> {
-    let mut range: Vec<_> = ports::each(config.listen, config.spare_ports).collect();
+    let mut range: Vec<_> = ports::addrs(config.listen, config.spare_ports).collect();
     range.sort_by_cached_key(|listen| rank(listen.port()));
     for listen in range {
         match bind_at(listen, world).await {
@@ -244,22 +244,22 @@ async fn bind_at(listen: SocketAddr, world: &World) -> Result<Sockets, StartErro
 }
 
 /// Forwards gossip messages over links (the TCP fallback) until the node stops.
-async fn carry_over_links(hub: Rc<Hub>, mut detoured: mpsc::Receiver<Detoured>) {
-    while let Some(Detoured { node_at, message, for_long }) = detoured.recv().await {
-        if hub.drive(|core, _| core.gossip_over_link(node_at, message, for_long)) && for_long {
-            hub.datagram_counters.silent.lock().unwrap_or_else(PoisonError::into_inner).insert(node_at);
+async fn forward_tcp_fallback(hub: Rc<Hub>, mut fallback: mpsc::Receiver<FallbackMessage>) {
+    while let Some(FallbackMessage { peer_addr, message, is_udp_blocked }) = fallback.recv().await {
+        if hub.drive(|core, _| core.gossip_over_link(peer_addr, message, is_udp_blocked)) && is_udp_blocked {
+            hub.datagram_counters.udp_blocked.lock().unwrap_or_else(PoisonError::into_inner).insert(peer_addr);
         }
     }
 }
 
 /// The main loop: feeds gossip and time to the core, and supervises the gossip task.
-async fn follow(hub: Rc<Hub>, datagrams: Arc<dyn Datagrams>) {
+async fn run_main_loop(hub: Rc<Hub>, datagrams: Arc<dyn Datagrams>) {
     let mut rounds = interval(hub.config.gossip_interval);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut live: Option<LiveWatch> = None;
-    let mut is_crowded = false;
+    let mut is_near_limit = false;
     loop {
-        if hub.take_gossip_wanted() {
+        if hub.take_gossip_request() {
             hub.set_gossip(None);
             match start_gossip(&hub, &datagrams).await {
                 Ok(watch) => live = Some(watch),
@@ -270,17 +270,17 @@ async fn follow(hub: Rc<Hub>, datagrams: Arc<dyn Datagrams>) {
                     return;
                 }
             }
-            hub.drive(|core, _| core.handle_gossip_begun());
+            hub.drive(|core, _| core.handle_gossip_started());
         }
         let wake = hub.next_wake();
         tokio::select! {
             biased;
-            () = hub.nudged.notified() => {}
-            seen = changed(&mut live) => hub.drive(|core, now| core.handle_live(now, &seen)),
+            () = hub.wake.notified() => {}
+            live_nodes = next_live_set(&mut live) => hub.drive(|core, now| core.handle_live(now, &live_nodes)),
             _ = rounds.tick(), if live.is_some() => {
                 hub.drive(|core, now| core.handle_round(now, hub.world.clock.now()));
                 hub.reap_tasks();
-                is_crowded = look_after_gossip(&hub, is_crowded).await;
+                is_near_limit = supervise_gossip(&hub, is_near_limit).await;
             }
             () = sleep_until(wake) => {}
         }
@@ -288,7 +288,7 @@ async fn follow(hub: Rc<Hub>, datagrams: Arc<dyn Datagrams>) {
     }
 }
 
-async fn changed(live: &mut Option<LiveWatch>) -> Vec<crate::core::membership::Sighting> {
+async fn next_live_set(live: &mut Option<LiveWatch>) -> Vec<crate::core::membership::LiveNode> {
     match live {
         Some(live) => live.changed().await,
         None => pending().await,
@@ -307,24 +307,24 @@ async fn start_gossip(hub: &Hub, datagrams: &Arc<dyn Datagrams>) -> Result<LiveW
 
 /// Counts the known incarnations and detects a failed gossip task. Warns when the count reaches `WARN_INCARNATIONS`,
 /// and returns whether it is at or above that threshold.
-async fn look_after_gossip(hub: &Rc<Hub>, was_crowded: bool) -> bool {
+async fn supervise_gossip(hub: &Rc<Hub>, was_near_limit: bool) -> bool {
     let Some(gossip) = hub.gossip() else {
-        return was_crowded;
+        return was_near_limit;
     };
     let heartbeats = gossip.heartbeats().await;
     hub.drive(|core, now| core.handle_heartbeats(now, &heartbeats));
     let known = gossip.known_incarnations().await;
-    hub.count(|stats| stats.known_incarnations = known);
-    if let Some(reason) = gossip.has_died() {
+    hub.update_stats(|stats| stats.known_incarnations = known);
+    if let Some(reason) = gossip.termination_reason() {
         hub.drive(|core, _| core.handle_gossip_died(&reason));
     }
-    let is_crowded = known >= WARN_INCARNATIONS;
-    if is_crowded && !was_crowded {
+    let is_near_limit = known >= WARN_INCARNATIONS;
+    if is_near_limit && !was_near_limit {
         warn!(
             node = %hub.config.node,
             "gossip is tracking {known} incarnations; at {MAX_INCARNATIONS} the cluster refuses new nodes. Each \
              restart adds one for 30 seconds"
         );
     }
-    is_crowded
+    is_near_limit
 }

@@ -24,14 +24,14 @@ pub fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
     buffer
 }
 
-/// Encodes a value of a user-defined type, for [`decode_foreign`].
+/// Encodes a value of a user-defined type, for [`decode_user`].
 ///
 /// Integers have a fixed width. With variable-length integers, a reader that expects a `u64` would decode the literal
 /// `4`, an `i32`, as 8. With fixed widths it gets an error.
 ///
 /// # Errors
 /// [`CodecError::Unencodable`] if the value's `Serialize` fails or requires a self-describing format.
-pub fn encode_foreign<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, CodecError> {
+pub fn encode_user<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, CodecError> {
     let mut buffer = Vec::with_capacity(64);
     buffer.push(CODEC_VERSION);
     let config = bincode::config::standard().with_fixed_int_encoding();
@@ -63,11 +63,11 @@ pub fn append<T: Serialize + ?Sized>(value: &T, buffer: &mut Vec<u8>) {
 /// # Errors
 /// [`CodecError::Malformed`], or [`CodecError::TooLong`] if the input exceeds the size limit. `input` is then
 /// unchanged.
-pub fn take<'a, T: Deserialize<'a>>(input: &mut &'a [u8]) -> Result<T, CodecError> {
+pub fn decode_next<'a, T: Deserialize<'a>>(input: &mut &'a [u8]) -> Result<T, CodecError> {
     if input.len() > MAX_MESSAGE_BYTES {
         return Err(CodecError::TooLong { bytes: input.len() });
     }
-    let config = limited::<MAX_DECODED_BYTES>();
+    let config = config_with_limit::<MAX_DECODED_BYTES>();
     let (value, read) = bincode::serde::borrow_decode_from_slice(input, config)
         .map_err(|error| CodecError::Malformed { reason: error.to_string() })?;
     *input = &input[read..];
@@ -77,13 +77,13 @@ pub fn take<'a, T: Deserialize<'a>>(input: &mut &'a [u8]) -> Result<T, CodecErro
 /// Decodes a value written by [`encode`] from the front of `input`, and advances `input`. Other data may follow.
 ///
 /// # Errors
-/// As [`take`], and [`CodecError::Version`], [`CodecError::Empty`]; `input` is then unchanged.
-pub fn take_versioned<'a, T: Deserialize<'a>>(input: &mut &'a [u8]) -> Result<T, CodecError> {
+/// As [`decode_next`], and [`CodecError::Version`], [`CodecError::Empty`]; `input` is then unchanged.
+pub fn decode_next_versioned<'a, T: Deserialize<'a>>(input: &mut &'a [u8]) -> Result<T, CodecError> {
     let (&version, mut body) = input.split_first().ok_or(CodecError::Empty)?;
     if version != CODEC_VERSION {
         return Err(CodecError::Version { found: version });
     }
-    let value = take(&mut body)?;
+    let value = decode_next(&mut body)?;
     *input = body;
     Ok(value)
 }
@@ -93,28 +93,33 @@ pub fn take_versioned<'a, T: Deserialize<'a>>(input: &mut &'a [u8]) -> Result<T,
 /// # Errors
 /// [`CodecError`] for anything that [`encode`] of the same version did not write; nothing is kept of it.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    decode_bounded(bytes, limited::<{ SMALL * 16 }>(), limited::<{ MEDIUM * 16 }>(), limited::<MAX_DECODED_BYTES>())
+    decode_bounded(
+        bytes,
+        config_with_limit::<{ SMALL_INPUT_BYTES * 16 }>(),
+        config_with_limit::<{ MEDIUM_INPUT_BYTES * 16 }>(),
+        config_with_limit::<MAX_DECODED_BYTES>(),
+    )
 }
 
 /// Decodes a value of a user-defined type that fills `bytes` exactly.
 ///
 /// # Errors
-/// [`CodecError`] for anything that [`encode_foreign`] of the same version did not write, and for most values of
+/// [`CodecError`] for anything that [`encode_user`] of the same version did not write, and for most values of
 /// another type.
-pub fn decode_foreign<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
+pub fn decode_user<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     decode_bounded(
         bytes,
-        limited::<{ SMALL * 16 }>().with_fixed_int_encoding(),
-        limited::<{ MEDIUM * 16 }>().with_fixed_int_encoding(),
-        limited::<MAX_DECODED_BYTES>().with_fixed_int_encoding(),
+        config_with_limit::<{ SMALL_INPUT_BYTES * 16 }>().with_fixed_int_encoding(),
+        config_with_limit::<{ MEDIUM_INPUT_BYTES * 16 }>().with_fixed_int_encoding(),
+        config_with_limit::<MAX_DECODED_BYTES>().with_fixed_int_encoding(),
     )
 }
 
 /// The first size tier, in bytes. Decoding an input up to this length may allocate 16 times this limit.
-const SMALL: usize = 4 << 10;
+const SMALL_INPUT_BYTES: usize = 4 << 10;
 
 /// The second size tier, in bytes, with the same factor.
-const MEDIUM: usize = 256 << 10;
+const MEDIUM_INPUT_BYTES: usize = 256 << 10;
 
 fn decode_bounded<T: DeserializeOwned>(
     bytes: &[u8],
@@ -129,9 +134,9 @@ fn decode_bounded<T: DeserializeOwned>(
     if version != CODEC_VERSION {
         return Err(CodecError::Version { found: version });
     }
-    let decoded = if body.len() <= SMALL {
+    let decoded = if body.len() <= SMALL_INPUT_BYTES {
         bincode::serde::decode_from_slice(body, small)
-    } else if body.len() <= MEDIUM {
+    } else if body.len() <= MEDIUM_INPUT_BYTES {
         bincode::serde::decode_from_slice(body, medium)
     } else {
         bincode::serde::decode_from_slice(body, large)
@@ -143,7 +148,7 @@ fn decode_bounded<T: DeserializeOwned>(
     Ok(value)
 }
 
-fn limited<const N: usize>() -> Configuration<LittleEndian, Varint, Limit<N>> {
+fn config_with_limit<const N: usize>() -> Configuration<LittleEndian, Varint, Limit<N>> {
     bincode::config::standard().with_limit::<N>()
 }
 
@@ -218,13 +223,13 @@ mod tests {
 
     #[test]
     fn an_integer_of_another_type_is_the_same_number_or_an_error() {
-        let four = encode_foreign(&4).unwrap();
-        assert_eq!(decode_foreign::<i32>(&four), Ok(4));
-        assert_eq!(decode_foreign::<u32>(&four), Ok(4));
-        assert!(matches!(decode_foreign::<u64>(&four), Err(CodecError::Malformed { .. })));
-        assert_eq!(decode_foreign::<u8>(&four), Err(CodecError::Trailing { bytes: 3 }));
+        let four = encode_user(&4).unwrap();
+        assert_eq!(decode_user::<i32>(&four), Ok(4));
+        assert_eq!(decode_user::<u32>(&four), Ok(4));
+        assert!(matches!(decode_user::<u64>(&four), Err(CodecError::Malformed { .. })));
+        assert_eq!(decode_user::<u8>(&four), Err(CodecError::Trailing { bytes: 3 }));
         let many = vec![Sample::Numbers(vec![7; 1_000]); 300];
-        assert_eq!(decode_foreign::<Vec<Sample>>(&encode_foreign(&many).unwrap()), Ok(many));
+        assert_eq!(decode_user::<Vec<Sample>>(&encode_user(&many).unwrap()), Ok(many));
     }
 
     #[test]

@@ -14,8 +14,8 @@ use std::time::Duration;
 use crate::id::{MAX_NODE_ID_BYTES, NodeId};
 use crate::keyring::Keyring;
 use crate::limits::{
-    DEFAULT_BULK_BYTES, DEFAULT_CONTROL_BYTES, DEFAULT_FRAME_BYTES, DEFAULT_GRACE, DEFAULT_STREAM_BYTES, MAX_ALIKE,
-    MAX_ALIKE_BYTES, MAX_CLUSTER_NAME_BYTES, MAX_FRAME_BYTES, MAX_PORTS, MAX_SEEDS,
+    DEFAULT_BULK_BYTES, DEFAULT_CONTROL_BYTES, DEFAULT_FRAME_BYTES, DEFAULT_GRACE, DEFAULT_STREAM_BYTES,
+    MAX_CLUSTER_NAME_BYTES, MAX_FRAME_BYTES, MAX_PORTS, MAX_SEEDS, MAX_SHARED_SETTING_BYTES, MAX_SHARED_SETTINGS,
 };
 use crate::ports;
 
@@ -121,7 +121,7 @@ impl ClusterConfig {
     }
 
     /// Fills in the fields that depend on the bound address. Call it after [`validate`](Self::validate).
-    pub(crate) fn settle(&mut self, bound: SocketAddr) {
+    pub(crate) fn apply_bound_addr(&mut self, bound: SocketAddr) {
         self.listen = bound;
         self.spare_ports = 0;
         if self.advertise.port() == 0 {
@@ -146,9 +146,9 @@ impl ClusterConfig {
     }
 
     fn validate_names(&self) -> Result<(), ConfigError> {
-        let room = MAX_NODE_ID_BYTES - ":65535".len();
-        if self.is_named_by_port && self.node.whole().len() > room {
-            let allowed = format!("a name of at most {room} bytes, because this node's port is added to it");
+        let max_bytes = MAX_NODE_ID_BYTES - ":65535".len();
+        if self.is_named_by_port && self.node.whole().len() > max_bytes {
+            let allowed = format!("a name of at most {max_bytes} bytes, because this node's port is added to it");
             return Err(ConfigError::new("node", &format!("{:?}", self.node.whole()), allowed));
         }
         if self.cluster.is_empty() || self.cluster.len() > MAX_CLUSTER_NAME_BYTES {
@@ -158,17 +158,23 @@ impl ClusterConfig {
                 format!("a name of 1 to {MAX_CLUSTER_NAME_BYTES} bytes"),
             ));
         }
-        if self.alike.len() > MAX_ALIKE
-            || self.alike.iter().flat_map(|(name, value)| [name, value]).any(|text| text.len() > MAX_ALIKE_BYTES)
+        if self.alike.len() > MAX_SHARED_SETTINGS
+            || self
+                .alike
+                .iter()
+                .flat_map(|(name, value)| [name, value])
+                .any(|text| text.len() > MAX_SHARED_SETTING_BYTES)
         {
             return Err(ConfigError::new(
                 "alike",
                 &format!(
                     "{} settings, with a longest name or value of {} bytes",
                     self.alike.len(),
-                    self.longest_alike()
+                    self.longest_shared_setting()
                 ),
-                format!("at most {MAX_ALIKE} settings, with names and values of at most {MAX_ALIKE_BYTES} bytes"),
+                format!(
+                    "at most {MAX_SHARED_SETTINGS} settings, with names and values of at most {MAX_SHARED_SETTING_BYTES} bytes"
+                ),
             ));
         }
         let mut count = 0;
@@ -189,7 +195,7 @@ impl ClusterConfig {
         Ok(())
     }
 
-    fn longest_alike(&self) -> usize {
+    fn longest_shared_setting(&self) -> usize {
         self.alike.iter().flat_map(|(name, value)| [name, value]).map(String::len).max().unwrap_or_default()
     }
 
@@ -229,7 +235,7 @@ impl ClusterConfig {
     fn validate_times(&self) -> Result<(), ConfigError> {
         let ms = Duration::from_millis;
         let day = Duration::from_hours(24);
-        for (field, given, least, most) in [
+        for (field, given, min, max) in [
             ("gossip_interval", self.gossip_interval, ms(50), ms(5_000)),
             ("max_heartbeat_interval", self.max_heartbeat_interval, self.gossip_interval.saturating_mul(2), ms(60_000)),
             ("grace", self.grace, ms(1_000), day * 7),
@@ -240,8 +246,8 @@ impl ClusterConfig {
             ("backoff_min", self.backoff_min, ms(1), ms(60_000)),
             ("backoff_max", self.backoff_max, self.backoff_min, ms(300_000)),
         ] {
-            if given < least || given > most {
-                return Err(ConfigError::new(field, &format!("{given:?}"), format!("{least:?} to {most:?}")));
+            if given < min || given > max {
+                return Err(ConfigError::new(field, &format!("{given:?}"), format!("{min:?} to {max:?}")));
             }
         }
         if !(4.0..=200.0).contains(&self.phi_threshold) {
@@ -251,15 +257,15 @@ impl ClusterConfig {
     }
 
     fn validate_sizes(&self) -> Result<(), ConfigError> {
-        let least = 1 << 10;
-        for (field, given, most) in [
+        let min = 1 << 10;
+        for (field, given, max) in [
             ("max_frame_bytes", self.max_frame_bytes, MAX_FRAME_BYTES),
             ("outbox_control_bytes", self.outbox_control_bytes, 1 << 30),
             ("outbox_stream_bytes", self.outbox_stream_bytes, 1 << 30),
             ("outbox_bulk_bytes", self.outbox_bulk_bytes, 1 << 30),
         ] {
-            if given < least || given > most {
-                return Err(ConfigError::new(field, &given, format!("{least} to {most} bytes")));
+            if given < min || given > max {
+                return Err(ConfigError::new(field, &given, format!("{min} to {max} bytes")));
             }
         }
         Ok(())

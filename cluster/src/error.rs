@@ -39,7 +39,7 @@ pub enum StartError {
         last: u16,
     },
     /// Every seed that answered refused this node.
-    #[error("every seed that answered refused this node:{}", lines(refusals))]
+    #[error("every seed that answered refused this node:{}", format_seeds(refusals))]
     Refused {
         /// Each seed and its reason.
         refusals: Vec<(String, Refusal)>,
@@ -60,7 +60,10 @@ pub enum StartError {
         incarnation: Incarnation,
     },
     /// No seed was reached within `join_timeout`, and `require_join` is set.
-    #[error("this node reached no seed, and with `require_join` it does not start alone; it tried:{}", lines(tried))]
+    #[error(
+        "this node reached no seed, and with `require_join` it does not start alone; it tried:{}",
+        format_seeds(tried)
+    )]
     NobodyReached {
         /// Each seed, with a description of why it was not reached.
         tried: Vec<(String, String)>,
@@ -96,7 +99,7 @@ impl StartError {
 }
 
 /// One line per seed, below the sentence that introduces them.
-fn lines<T: fmt::Display>(seeds: &[(String, T)]) -> String {
+fn format_seeds<T: fmt::Display>(seeds: &[(String, T)]) -> String {
     let lines: Vec<String> = seeds.iter().map(|(seed, why)| format!("\n  {seed}: {why}")).collect();
     lines.concat()
 }

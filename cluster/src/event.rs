@@ -34,11 +34,11 @@ pub enum ClusterEvent {
         /// A description of the cause.
         reason: String,
         /// Whether the peer left gracefully. If not, frames in flight may have been lost.
-        is_goodbye: bool,
+        is_graceful: bool,
     },
     /// The complete set of live nodes that some nodes cannot reach. Every node excludes them when choosing a key's home
     /// node. The set may include this node.
-    LeftOut(BTreeSet<Origin>),
+    Excluded(BTreeSet<Origin>),
     /// A peer sent a frame.
     Frame {
         /// The peer.
@@ -63,7 +63,7 @@ pub enum ClusterEvent {
     /// Every configured seed other than this node has been tried at least once. Emitted once, at startup.
     SeedsTried {
         /// How many seeds accepted this node.
-        answered: usize,
+        accepted: usize,
     },
     /// This node and another differ in keys, a setting or the version. Emitted only while fewer than `fleet_size` nodes
     /// are Up.

@@ -1,7 +1,7 @@
 //! Gossip membership. This is the only module that uses chitchat.
 //!
 //! chitchat disseminates membership and detects failures. This module gives it a socket on our network abstraction and
-//! converts its state into [`Sighting`]s. A node publishes only its id, its version, its broken links, and a key when
+//! converts its state into [`LiveNode`]s. A node publishes only its id, its version, its broken links, and a key when
 //! it leaves.
 //!
 //! Membership size has a hard limit. Every datagram carries a digest with one entry of up to 85 bytes per known
@@ -31,11 +31,11 @@ use tokio::time::{Instant, timeout};
 use tracing::{debug, error};
 
 use crate::config::ClusterConfig;
-use crate::core::detour::{Ask, Detour};
-use crate::core::membership::Sighting;
+use crate::core::membership::LiveNode;
+use crate::core::tcp_fallback::{GossipRoute, TcpFallback};
 use crate::id::{Incarnation, NodeId, Origin};
 use crate::knobs::Knob;
-use crate::limits::{HARD_INCARNATIONS, MAX_BROKEN_LINKS, MAX_DATAGRAM_BYTES};
+use crate::limits::{HARD_MAX_INCARNATIONS, MAX_BROKEN_LINKS, MAX_DATAGRAM_BYTES};
 use crate::member::Member;
 use crate::network::Datagrams;
 
@@ -60,22 +60,22 @@ const MAX_VERSION_BYTES: usize = 32;
 const DIGEST_VERSIONS_BYTES: usize = 24;
 
 /// The capacity of each queue of gossip messages to or from links. Excess messages are dropped, like datagrams.
-const MAX_DETOURED: usize = 256;
+const MAX_FALLBACK_MESSAGES: usize = 256;
 
 /// A gossip message that is carried over a link (the TCP fallback).
 #[derive(Debug)]
-pub(crate) struct Detoured {
+pub(crate) struct FallbackMessage {
     /// The address that the other node advertises.
-    pub(crate) node_at: SocketAddr,
+    pub(crate) peer_addr: SocketAddr,
     pub(crate) message: Bytes,
     /// Whether datagrams from that address have been missing for a long time.
-    pub(crate) for_long: bool,
+    pub(crate) is_udp_blocked: bool,
 }
 
 /// A running chitchat under one identity. Dropping it stops it at once.
 pub(crate) struct Gossip {
     handle: ChitchatHandle,
-    from_links: mpsc::Sender<Detoured>,
+    from_links: mpsc::Sender<FallbackMessage>,
     known: Arc<KnownIds>,
 }
 
@@ -85,18 +85,18 @@ impl Gossip {
         me: &Member,
         datagrams: Arc<dyn Datagrams>,
         counters: Arc<DatagramCounters>,
-        to_links: mpsc::Sender<Detoured>,
+        to_links: mpsc::Sender<FallbackMessage>,
     ) -> anyhow::Result<Self> {
-        let (from_links, detoured) = mpsc::channel(Knob::DetouredMessages.cap(MAX_DETOURED));
+        let (from_links, fallback) = mpsc::channel(Knob::FallbackMessages.cap(MAX_FALLBACK_MESSAGES));
         let known = Arc::new(KnownIds::default());
-        let transport = SeamTransport {
+        let transport = GossipTransport {
             node: config.node.clone(),
             datagrams,
             counters,
             known: Arc::clone(&known),
             cluster: cluster_id(config).into(),
             to_links,
-            from_links: Arc::new(Mutex::new(Some(detoured))),
+            from_links: Arc::new(Mutex::new(Some(fallback))),
         };
         let keys = vec![(BROKEN_KEY.to_owned(), String::new()), (VERSION_KEY.to_owned(), crate::VERSION.to_owned())];
         let handle = spawn_chitchat(chitchat_config(config, me), keys, &transport).await?;
@@ -104,14 +104,14 @@ impl Gossip {
     }
 
     /// Creates the TCP fallback channel. Gossip sends to it, and the receiver forwards the messages to links.
-    pub(crate) fn detour() -> (mpsc::Sender<Detoured>, mpsc::Receiver<Detoured>) {
-        mpsc::channel(Knob::DetouredMessages.cap(MAX_DETOURED))
+    pub(crate) fn fallback_channel() -> (mpsc::Sender<FallbackMessage>, mpsc::Receiver<FallbackMessage>) {
+        mpsc::channel(Knob::FallbackMessages.cap(MAX_FALLBACK_MESSAGES))
     }
 
     /// Delivers a gossip message that arrived over a link.
-    pub(crate) fn take_from_link(&self, node_at: SocketAddr, message: Bytes) {
+    pub(crate) fn deliver_from_link(&self, peer_addr: SocketAddr, message: Bytes) {
         // Gossip retransmits lost state.
-        let _ = self.from_links.try_send(Detoured { node_at, message, for_long: false });
+        let _ = self.from_links.try_send(FallbackMessage { peer_addr, message, is_udp_blocked: false });
     }
 
     /// Returns a watch on the set of live nodes.
@@ -122,19 +122,19 @@ impl Gossip {
     }
 
     /// Starts a gossip exchange with an address, to contact a seed or a lost member.
-    pub(crate) fn greet(&self, addr: SocketAddr) {
-        // This fails only if chitchat's task has ended, which `has_died` reports.
+    pub(crate) fn gossip_with(&self, addr: SocketAddr) {
+        // This fails only if chitchat's task has ended, which `termination_reason` reports.
         let _ = self.handle.gossip(addr);
     }
 
     /// Publishes that this node is leaving.
-    pub(crate) async fn say_left(&self) {
+    pub(crate) async fn publish_left(&self) {
         let chitchat = self.handle.chitchat();
         chitchat.lock().await.self_node_state().set(LEFT_KEY, 1);
     }
 
     /// Publishes the live nodes to which this node has no link.
-    pub(crate) async fn say_broken(&self, broken: &BTreeSet<Origin>) {
+    pub(crate) async fn publish_broken_links(&self, broken: &BTreeSet<Origin>) {
         let origins: Vec<String> = broken.iter().map(|origin| format!("{:x}", origin.0)).collect();
         let chitchat = self.handle.chitchat();
         chitchat.lock().await.self_node_state().set(BROKEN_KEY, origins.join(","));
@@ -152,12 +152,12 @@ impl Gossip {
     /// Returns each incarnation's latest heartbeat number, whether it was received directly or relayed.
     pub(crate) async fn heartbeats(&self) -> Vec<(Origin, u64)> {
         let chitchat = self.handle.chitchat();
-        let beat = |(id, state): (_, &NodeState)| Some((member(id)?.origin(), state.heartbeat().into()));
-        chitchat.lock().await.node_states().iter().filter_map(beat).collect()
+        let heartbeat = |(id, state): (_, &NodeState)| Some((parse_member(id)?.origin(), state.heartbeat().into()));
+        chitchat.lock().await.node_states().iter().filter_map(heartbeat).collect()
     }
 
     /// Returns the reason if chitchat's task has ended. Only a bug or a broken socket ends it.
-    pub(crate) fn has_died(&self) -> Option<String> {
+    pub(crate) fn termination_reason(&self) -> Option<String> {
         let end = self.handle.termination_watcher().now_or_never()?;
         Some(match end {
             Ok(()) => "it ended without reporting an error".to_owned(),
@@ -165,11 +165,11 @@ impl Gossip {
         })
     }
 
-    /// Stops gossip and waits at most `bound` for it to release the socket.
-    pub(crate) async fn stop(&self, bound: Duration) {
+    /// Stops gossip and waits at most `max_wait` for it to release the socket.
+    pub(crate) async fn stop(&self, max_wait: Duration) {
         let ended = self.handle.termination_watcher();
         if self.handle.initiate_shutdown().is_ok() {
-            let _ = timeout(bound, ended).await;
+            let _ = timeout(max_wait, ended).await;
         }
     }
 }
@@ -193,26 +193,26 @@ pub(crate) struct LiveWatch {
 
 impl LiveWatch {
     /// Waits for a change and returns the whole set. Cancel safe.
-    pub(crate) async fn changed(&mut self) -> Vec<Sighting> {
+    pub(crate) async fn changed(&mut self) -> Vec<LiveNode> {
         if self.live.changed().await.is_err() {
             // The sender lives as long as the handle; a caller that dropped it stops waiting here.
             std::future::pending::<()>().await;
         }
-        self.live.borrow_and_update().iter().filter_map(sighting).collect()
+        self.live.borrow_and_update().iter().filter_map(parse_live_node).collect()
     }
 }
 
 /// Returns `None` for an id that is not a valid node name, because it cannot belong to a headcount node.
-fn member(id: &ChitchatId) -> Option<Member> {
+fn parse_member(id: &ChitchatId) -> Option<Member> {
     let node = NodeId::new(&*id.node_id).ok()?;
     Some(Member { node, incarnation: Incarnation(id.generation_id), addr: id.gossip_advertise_addr })
 }
 
-fn sighting((id, state): (&ChitchatId, &NodeState)) -> Option<Sighting> {
-    Some(Sighting {
-        member: member(id)?,
+fn parse_live_node((id, state): (&ChitchatId, &NodeState)) -> Option<LiveNode> {
+    Some(LiveNode {
+        member: parse_member(id)?,
         left: state.get(LEFT_KEY).is_some(),
-        broken_links: state.get(BROKEN_KEY).map(origins),
+        broken_links: state.get(BROKEN_KEY).map(parse_origins),
         version: state.get(VERSION_KEY).filter(|text| is_version(text)).map(str::to_owned),
     })
 }
@@ -224,7 +224,7 @@ fn is_version(text: &str) -> bool {
 }
 
 /// Parses a list of origins, skipping invalid items.
-fn origins(text: &str) -> BTreeSet<Origin> {
+fn parse_origins(text: &str) -> BTreeSet<Origin> {
     let origins = text.split(',').filter_map(|origin| u64::from_str_radix(origin, 16).ok());
     origins.take(MAX_BROKEN_LINKS).map(Origin).collect()
 }
@@ -241,7 +241,7 @@ fn chitchat_config(config: &ClusterConfig, me: &Member) -> ChitchatConfig {
         cluster_id: cluster_id(config),
         gossip_interval: config.gossip_interval,
         listen_addr: config.listen,
-        // Seeds are contacted through `greet`, after a handshake has shown that they belong to this cluster. chitchat
+        // Seeds are contacted through `gossip_with`, after a handshake has shown that they belong to this cluster. chitchat
         // would gossip with another cluster's seed indefinitely, with five warnings a second on both sides.
         seed_nodes: Vec::new(),
         failure_detector_config: FailureDetectorConfig {
@@ -264,13 +264,13 @@ fn chitchat_config(config: &ClusterConfig, me: &Member) -> ChitchatConfig {
 #[derive(Debug, Default)]
 pub(crate) struct DatagramCounters {
     pub(crate) sent: AtomicU64,
-    pub(crate) taken: AtomicU64,
+    pub(crate) received: AtomicU64,
     pub(crate) oversized: AtomicU64,
     pub(crate) unsent: AtomicU64,
     pub(crate) garbage: AtomicU64,
     /// Addresses from which no datagram has arrived for a long time.
-    pub(crate) silent: Mutex<BTreeSet<SocketAddr>>,
-    overfull_logged: AtomicBool,
+    pub(crate) udp_blocked: Mutex<BTreeSet<SocketAddr>>,
+    overflow_logged: AtomicBool,
 }
 
 /// The ids known to chitchat, plus those received since its state was last read.
@@ -286,7 +286,7 @@ impl KnownIds {
     fn admit(&self, ids: Vec<ChitchatId>) -> bool {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let new: BTreeSet<ChitchatId> = ids.into_iter().filter(|id| !known.contains(id)).collect();
-        if known.len() + new.len() > HARD_INCARNATIONS {
+        if known.len() + new.len() > HARD_MAX_INCARNATIONS {
             return false;
         }
         known.extend(new);
@@ -296,81 +296,81 @@ impl KnownIds {
 
 /// The transport that chitchat uses instead of its own UDP socket.
 #[derive(Clone)]
-struct SeamTransport {
+struct GossipTransport {
     node: NodeId,
     datagrams: Arc<dyn Datagrams>,
     counters: Arc<DatagramCounters>,
     known: Arc<KnownIds>,
     cluster: Arc<str>,
-    to_links: mpsc::Sender<Detoured>,
+    to_links: mpsc::Sender<FallbackMessage>,
     /// Taken by the only socket that is opened.
-    from_links: Arc<Mutex<Option<mpsc::Receiver<Detoured>>>>,
+    from_links: Arc<Mutex<Option<mpsc::Receiver<FallbackMessage>>>>,
 }
 
 #[async_trait]
-impl Transport for SeamTransport {
+impl Transport for GossipTransport {
     async fn open(&self, _listen: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
         let from_links = self.from_links.lock().unwrap_or_else(PoisonError::into_inner).take();
-        Ok(Box::new(SeamSocket {
-            seam: self.clone(),
+        Ok(Box::new(GossipSocket {
+            transport: self.clone(),
             outgoing: Vec::new(),
             incoming: vec![0; MAX_DATAGRAM_BYTES + 1],
             from_links: from_links.context("gossip has one socket")?,
-            detour: Detour::default(),
-            opened: Instant::now(),
-            answers_link: false,
+            fallback: TcpFallback::default(),
+            opened_at: Instant::now(),
+            reply_over_link: false,
         }))
     }
 }
 
-struct SeamSocket {
-    seam: SeamTransport,
+struct GossipSocket {
+    transport: GossipTransport,
     outgoing: Vec<u8>,
     incoming: Vec<u8>,
-    from_links: mpsc::Receiver<Detoured>,
-    detour: Detour,
-    opened: Instant,
+    from_links: mpsc::Receiver<FallbackMessage>,
+    fallback: TcpFallback,
+    opened_at: Instant,
     /// Whether the last message arrived over a link. chitchat replies to each message before it receives the next.
-    answers_link: bool,
+    reply_over_link: bool,
 }
 
-impl SeamSocket {
-    /// Sends `outgoing` over the link to the node at `node_at`, if there is one.
-    fn send_over_link(&self, node_at: SocketAddr, for_long: bool) {
+impl GossipSocket {
+    /// Sends `outgoing` over the link to the node at `peer_addr`, if there is one.
+    fn send_over_link(&self, peer_addr: SocketAddr, is_udp_blocked: bool) {
         let message = Bytes::copy_from_slice(&self.outgoing);
-        let _ = self.seam.to_links.try_send(Detoured { node_at, message, for_long });
+        let _ = self.transport.to_links.try_send(FallbackMessage { peer_addr, message, is_udp_blocked });
     }
 
     /// Receives the next message from UDP or from a link. Cancel safe.
-    async fn next(&mut self) -> std::io::Result<(SocketAddr, Result<ChitchatMessage, &'static str>)> {
+    async fn next_message(&mut self) -> std::io::Result<(SocketAddr, Result<ChitchatMessage, &'static str>)> {
         tokio::select! {
                    biased;
-                   Some(Detoured { node_at, message, .. }) = self.from_links.recv() => {
-                       self.answers_link = true;
-        self.detour.heard_by_link(node_at, self.opened.elapsed());
-                       Ok((node_at, self.seam.read(&message)))
+                   Some(FallbackMessage { peer_addr, message, .. }) = self.from_links.recv() => {
+                       self.reply_over_link = true;
+        self.fallback.record_link_message(peer_addr, self.opened_at.elapsed());
+                       Ok((peer_addr, self.transport.parse(&message)))
                    }
-                   received = self.seam.datagrams.recv_from(&mut self.incoming) => {
+                   received = self.transport.datagrams.recv_from(&mut self.incoming) => {
                        let (length, from) = received?;
-                       self.answers_link = false;
-                       self.detour.heard(from);
-                       self.seam.counters.silent.lock().unwrap_or_else(PoisonError::into_inner).remove(&from);
-                       Ok((from, self.seam.read(self.incoming.get(..length).unwrap_or_default())))
+                       self.reply_over_link = false;
+                       self.fallback.record_datagram(from);
+                       self.transport.counters.udp_blocked.lock().unwrap_or_else(PoisonError::into_inner).remove(&from);
+                       Ok((from, self.transport.parse(self.incoming.get(..length).unwrap_or_default())))
                    }
                }
     }
 }
 
 #[async_trait]
-impl Socket for SeamSocket {
+impl Socket for GossipSocket {
     /// Never fails: chitchat would log a warning for each error, and unreachable addresses are normal in gossip.
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
         self.outgoing.clear();
         message.serialize(&mut self.outgoing);
         if self.outgoing.len() > MAX_DATAGRAM_BYTES {
-            if self.seam.counters.oversized.fetch_add(1, Ordering::Relaxed) == 0 {
+            if self.transport.counters.oversized.fetch_add(1, Ordering::Relaxed) == 0 {
                 error!(
-                    node = %self.seam.node, bytes = self.outgoing.len(),
+                    node = %self.transport.node, bytes = self.outgoing.len(),
                     "a gossip datagram exceeds {MAX_DATAGRAM_BYTES} bytes and was not sent: the cluster has too many \
                      nodes, or had too many restarts within {FORGET_DEAD_AFTER:?}"
                 );
@@ -378,19 +378,19 @@ impl Socket for SeamSocket {
             return Ok(());
         }
         if matches!(message, ChitchatMessage::Syn { .. }) {
-            let ask = self.detour.ask(to);
-            if ask != Ask::ByDatagram {
-                self.send_over_link(to, ask == Ask::ByLinkForLong);
+            let route = self.fallback.route_request(to);
+            if route != GossipRoute::Datagram {
+                self.send_over_link(to, route == GossipRoute::UdpBlocked);
             }
-        } else if self.answers_link {
+        } else if self.reply_over_link {
             self.send_over_link(to, false);
             return Ok(());
         }
-        match self.seam.datagrams.send_to(&self.outgoing, to).await {
-            Ok(()) => self.seam.counters.sent.fetch_add(1, Ordering::Relaxed),
+        match self.transport.datagrams.send_to(&self.outgoing, to).await {
+            Ok(()) => self.transport.counters.sent.fetch_add(1, Ordering::Relaxed),
             Err(error) => {
-                debug!(node = %self.seam.node, addr = %to, %error, "a gossip datagram could not be sent");
-                self.seam.counters.unsent.fetch_add(1, Ordering::Relaxed)
+                debug!(node = %self.transport.node, addr = %to, %error, "a gossip datagram could not be sent");
+                self.transport.counters.unsent.fetch_add(1, Ordering::Relaxed)
             }
         };
         Ok(())
@@ -398,32 +398,32 @@ impl Socket for SeamSocket {
 
     async fn recv(&mut self) -> anyhow::Result<(SocketAddr, ChitchatMessage)> {
         loop {
-            let (from, read) = match self.next().await {
+            let (from, parsed) = match self.next_message().await {
                 Ok(received) => received,
                 Err(error) => {
                     // Windows reports a peer's closed port here, and Linux a lack of memory. Neither breaks the socket.
                     // The delay prevents a busy loop if the socket is broken.
-                    debug!(node = %self.seam.node, %error, "receiving gossip failed");
+                    debug!(node = %self.transport.node, %error, "receiving gossip failed");
                     tokio::time::sleep(Duration::from_millis(100)).await;
                     continue;
                 }
             };
-            match read {
+            match parsed {
                 Ok(message) => {
-                    self.seam.counters.taken.fetch_add(1, Ordering::Relaxed);
+                    self.transport.counters.received.fetch_add(1, Ordering::Relaxed);
                     return Ok((from, message));
                 }
                 Err(reason) => {
-                    debug!(node = %self.seam.node, addr = %from, reason, "a datagram was dropped");
-                    self.seam.counters.garbage.fetch_add(1, Ordering::Relaxed);
+                    debug!(node = %self.transport.node, addr = %from, reason, "a datagram was dropped");
+                    self.transport.counters.garbage.fetch_add(1, Ordering::Relaxed);
                 }
             }
         }
     }
 }
 
-impl SeamTransport {
-    fn read(&self, bytes: &[u8]) -> Result<ChitchatMessage, &'static str> {
+impl GossipTransport {
+    fn parse(&self, bytes: &[u8]) -> Result<ChitchatMessage, &'static str> {
         if bytes.len() > MAX_DATAGRAM_BYTES {
             return Err("it is too long");
         }
@@ -437,10 +437,10 @@ impl SeamTransport {
         }
         let ids = digest_ids(bytes).ok_or("its digest is malformed")?;
         if !self.known.admit(ids) {
-            if !self.counters.overfull_logged.swap(true, Ordering::Relaxed) {
+            if !self.counters.overflow_logged.swap(true, Ordering::Relaxed) {
                 error!(
                     node = %self.node,
-                    "gossip reports more than {HARD_INCARNATIONS} incarnations; this node ignores the excess, so it \
+                    "gossip reports more than {HARD_MAX_INCARNATIONS} incarnations; this node ignores the excess, so it \
                      will not discover some nodes: the cluster has too many nodes, or had too many restarts within \
                      {FORGET_DEAD_AFTER:?}"
                 );
@@ -505,8 +505,8 @@ mod tests {
         }
     }
 
-    fn transport() -> SeamTransport {
-        SeamTransport {
+    fn transport() -> GossipTransport {
+        GossipTransport {
             node: NodeId::new("a").unwrap(),
             datagrams: Arc::new(NoDatagrams),
             counters: Arc::default(),
@@ -539,24 +539,24 @@ mod tests {
     #[test]
     fn only_gossip_of_this_cluster_is_accepted() {
         let transport = transport();
-        assert!(transport.read(&syn("demo", (0..3).map(id))).is_ok());
-        assert_eq!(transport.read(&syn("prod", (0..3).map(id))), Err("it comes from another cluster"));
-        assert_eq!(transport.read(b"GET / HTTP/1.1"), Err("it is not gossip"));
+        assert!(transport.parse(&syn("demo", (0..3).map(id))).is_ok());
+        assert_eq!(transport.parse(&syn("prod", (0..3).map(id))), Err("it comes from another cluster"));
+        assert_eq!(transport.parse(b"GET / HTTP/1.1"), Err("it is not gossip"));
     }
 
     #[test]
     fn datagrams_fill_the_membership_up_to_the_cap_and_not_one_past_it() {
         let transport = transport();
-        assert!(transport.read(&syn("demo", (0..400).map(id))).is_ok());
-        assert!(transport.read(&syn("demo", (200..HARD_INCARNATIONS).map(id))).is_ok());
-        let over = syn("demo", std::iter::once(id(HARD_INCARNATIONS)));
-        assert_eq!(transport.read(&over), Err("it would exceed the limit on incarnations"));
-        assert!(transport.read(&syn("demo", (0..400).map(id))).is_ok());
+        assert!(transport.parse(&syn("demo", (0..400).map(id))).is_ok());
+        assert!(transport.parse(&syn("demo", (200..HARD_MAX_INCARNATIONS).map(id))).is_ok());
+        let over = syn("demo", std::iter::once(id(HARD_MAX_INCARNATIONS)));
+        assert_eq!(transport.parse(&over), Err("it would exceed the limit on incarnations"));
+        assert!(transport.parse(&syn("demo", (0..400).map(id))).is_ok());
     }
 
     #[test]
     fn a_full_membership_fits_into_one_datagram() {
-        let full = syn("demo", (0..HARD_INCARNATIONS).map(id));
+        let full = syn("demo", (0..HARD_MAX_INCARNATIONS).map(id));
         assert!(full.len() < MAX_DATAGRAM_BYTES, "{} bytes", full.len());
     }
 
@@ -568,8 +568,8 @@ mod tests {
             bytes.extend([0, kind]);
             bytes.extend(&body);
             let transport = transport();
-            let _ = transport.read(&bytes);
-            let _ = transport.read(&body);
+            let _ = transport.parse(&bytes);
+            let _ = transport.parse(&body);
         }
     }
 }

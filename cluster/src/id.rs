@@ -20,7 +20,7 @@ pub const MAX_NODE_ID_BYTES: usize = 63;
 const MAX_WIRE_BYTES: usize = 32;
 
 /// The separator between the hash and the suffix in the wire form of a long name.
-const WIRE_CUT: &str = "..";
+const WIRE_SEPARATOR: &str = "..";
 
 /// Hexadecimal digits of the hash of a long name on the wire: 40 bits.
 const WIRE_HASH_DIGITS: usize = 10;
@@ -53,11 +53,11 @@ impl NodeId {
         }
         match name.chars().find(|c| !c.is_ascii_alphanumeric() && !matches!(c, '.' | '_' | ':' | '-')) {
             Some(character) => Err(InvalidNodeId::Character { name: name.to_owned(), character }),
-            None => Ok(Self::checked(name)),
+            None => Ok(Self::from_valid(name)),
         }
     }
 
-    fn checked(name: &str) -> Self {
+    fn from_valid(name: &str) -> Self {
         let whole: Arc<str> = name.into();
         let wire = if name.len() > MAX_WIRE_BYTES { wire_form(name).into() } else { Arc::clone(&whole) };
         Self { wire, whole }
@@ -79,8 +79,8 @@ impl NodeId {
 /// never change.
 fn wire_form(name: &str) -> String {
     let hash = xxhash_rust::xxh3::xxh3_64(name.as_bytes()) >> (64 - 4 * WIRE_HASH_DIGITS);
-    let end = &name[name.len() - (MAX_WIRE_BYTES - WIRE_HASH_DIGITS - WIRE_CUT.len())..];
-    format!("{hash:0WIRE_HASH_DIGITS$x}{WIRE_CUT}{end}")
+    let end = &name[name.len() - (MAX_WIRE_BYTES - WIRE_HASH_DIGITS - WIRE_SEPARATOR.len())..];
+    format!("{hash:0WIRE_HASH_DIGITS$x}{WIRE_SEPARATOR}{end}")
 }
 
 impl PartialEq for NodeId {
@@ -226,7 +226,7 @@ mod tests {
     use super::*;
     use crate::codec;
     use crate::member::Member;
-    use crate::ring::home;
+    use crate::rendezvous::home;
 
     const POD: &str = "game-server-eu-west-1-7d9f8b6c5d-x2x9k";
     const POD_ON_THE_WIRE: &str = "189c734de9..t-1-7d9f8b6c5d-x2x9k";

@@ -35,8 +35,8 @@ impl ClusterKey {
     /// Returns eight hexadecimal digits that identify the key without revealing it.
     pub fn fingerprint(&self) -> String {
         // The tag of an empty message under the all-zero nonce. Datagrams use random nonces.
-        let sealed = XChaCha20Poly1305::new((&self.0).into()).encrypt(&XNonce::default(), &b""[..]);
-        let first = sealed.ok().and_then(|tag| tag.first_chunk().copied()).unwrap_or_default();
+        let ciphertext = XChaCha20Poly1305::new((&self.0).into()).encrypt(&XNonce::default(), &b""[..]);
+        let first = ciphertext.ok().and_then(|tag| tag.first_chunk().copied()).unwrap_or_default();
         format!("{:08x}", u32::from_be_bytes(first))
     }
 
@@ -129,7 +129,7 @@ impl Keyring {
     /// # Errors
     /// [`KeyError::Count`] if there are no keys or too many.
     pub fn new(keys: Vec<ClusterKey>, mode: KeyMode) -> Result<Arc<Self>, KeyError> {
-        let keys = RwLock::new(checked(keys)?);
+        let keys = RwLock::new(check_key_count(keys)?);
         Ok(Arc::new(Self { keys, mode, refused_datagrams: AtomicU64::new(0) }))
     }
 
@@ -138,7 +138,7 @@ impl Keyring {
     /// # Errors
     /// [`KeyError::Count`] if there are no keys or too many. The keys are then unchanged.
     pub fn replace(&self, keys: Vec<ClusterKey>) -> Result<(), KeyError> {
-        *self.keys.write().unwrap_or_else(PoisonError::into_inner) = checked(keys)?;
+        *self.keys.write().unwrap_or_else(PoisonError::into_inner) = check_key_count(keys)?;
         Ok(())
     }
 
@@ -156,7 +156,7 @@ impl Keyring {
         self.mode
     }
 
-    pub(crate) fn refuse_datagram(&self) {
+    pub(crate) fn count_refused_datagram(&self) {
         self.refused_datagrams.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -166,7 +166,7 @@ impl Keyring {
     }
 }
 
-fn checked(keys: Vec<ClusterKey>) -> Result<Arc<[ClusterKey]>, KeyError> {
+fn check_key_count(keys: Vec<ClusterKey>) -> Result<Arc<[ClusterKey]>, KeyError> {
     if (1..=MAX_KEYS).contains(&keys.len()) { Ok(keys.into()) } else { Err(KeyError::Count { count: keys.len() }) }
 }
 

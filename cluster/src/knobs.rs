@@ -1,4 +1,4 @@
-//! Knobs: internal limits that a simulation may shrink, as in FoundationDB.
+//! Knobs: internal limits that a simulation may shrink.
 //!
 //! Small workloads never reach production limits, so the code that runs at a limit would go untested. A knob lowers one
 //! limit of this crate or of the presence layer for all nodes on the current thread. Knobs are not settings: only the
@@ -16,11 +16,11 @@ pub enum Knob {
     BulkQueueBytes,
     CallDependencies,
     CausalityBuckets,
-    ChunkRows,
+    ChunkEntries,
     ComparisonPauseRounds,
-    DetouredMessages,
+    FallbackMessages,
     FencedOrigins,
-    FoldedRows,
+    FoldedEntries,
     FrameBytes,
     InboxBytes,
     JournalPageBytes,
@@ -35,14 +35,14 @@ pub enum Knob {
     QueuedFrames,
     RunBytes,
     SeenCounts,
-    SliceRows,
+    SliceEntries,
     StreamQueueBytes,
     StreamTurnBytes,
     SweptAgainBytes,
-    TakenElements,
+    PopRecords,
     TombstoneBytes,
     UncountedEntries,
-    UnsummarizedRows,
+    UnsummarizedEntries,
     // `KNOBS` relies on this being the last variant.
     WatchedEntries,
 }
@@ -101,7 +101,7 @@ mod tests {
         let guard = KnobGuard::set(&[(Knob::WatchedEntries, 3)]);
         assert_eq!(Knob::WatchedEntries.cap(10), 3);
         assert_eq!(Knob::WatchedEntries.cap(2), 2);
-        assert_eq!(Knob::SliceRows.cap(10), 10);
+        assert_eq!(Knob::SliceEntries.cap(10), 10);
         assert_eq!(std::thread::spawn(|| Knob::WatchedEntries.cap(10)).join().unwrap(), 10);
         drop(guard);
         assert_eq!(Knob::WatchedEntries.cap(10), 10);

@@ -6,10 +6,10 @@
 //!
 //! # Layout
 //! Each module may depend only on the modules listed before it. Pure logic, without IO or tasks:
-//! - [`limits`], [`pace`], [`backoff`]: fixed limits, intervals and timeouts, and retry delays
+//! - [`limits`], [`timing`], [`backoff`]: fixed limits, intervals and timeouts, and retry delays
 //! - [`id`], [`clock`]: the origin and the timestamp of a write
 //! - [`codec`]: binary serialization; [`ports`]: port ranges
-//! - [`ring`]: the choice of a key's home node
+//! - [`rendezvous`]: the choice of a key's home node
 //! - [`member`]: a member's identity and state
 //! - [`keyring`]: cluster keys; [`config`]: settings
 //! - [`link`]: frames, handshake decisions and the bounded outbox
@@ -19,7 +19,7 @@
 //!
 //! Shells, which perform IO and supply time for the core:
 //! - `network`: the network abstraction
-//! - [`seal`]: encryption of that network with the cluster key
+//! - [`encryption`]: encryption of that network with the cluster key
 //! - `gossip`: chitchat, over the same network abstraction
 //! - [`net`]: the listener, the dialer, link sessions and clients
 //! - [`cluster`]: the handle that connects these parts
@@ -33,6 +33,7 @@ pub mod codec;
 pub mod config;
 pub mod core;
 pub mod counters;
+pub mod encryption;
 mod error;
 pub mod event;
 mod gossip;
@@ -44,26 +45,25 @@ pub mod link;
 pub mod member;
 pub mod net;
 mod network;
-pub mod pace;
 pub mod ports;
-pub mod ring;
-pub mod seal;
+pub mod rendezvous;
+pub mod timing;
 
 pub use clock::{ClockAhead, ClusterClock, Hlc, HlcClock, SystemClock, WallClock, WallMs};
 pub use cluster::Cluster;
 pub use config::{ClusterConfig, ConfigError};
-pub use core::Parting;
+pub use core::LeaveOutcome;
 pub use counters::ClusterStats;
 pub use error::StartError;
 pub use event::ClusterEvent;
 pub use id::{Incarnation, InvalidNodeId, NodeId, Origin};
 pub use keyring::{ClusterKey, KeyError, KeyMode, Keyring};
-pub use link::{Class, Link, LinkFull};
+pub use link::{Class, Link, LinkSendError};
 pub use member::{GoneReason, Member, MemberDetails, MemberState};
-pub use net::admission::{Client, Place};
-pub use net::client::{ClientDialer, Connected};
+pub use net::admission::{Client, ClientSlot};
+pub use net::client::{ClientDialer, NodeConnection};
 pub use net::{Network, TokioNetwork, World};
-pub use ring::home;
+pub use rendezvous::home;
 
 /// This build's version of headcount, such as `0.1.3`.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");

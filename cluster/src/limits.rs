@@ -19,10 +19,10 @@ pub const MAX_PORTS: usize = MAX_SEEDS;
 pub const MAX_ADDRS_PER_SEED: usize = 16;
 
 /// The most settings that must be equal on all nodes.
-pub const MAX_ALIKE: usize = 8;
+pub const MAX_SHARED_SETTINGS: usize = 8;
 
 /// The longest name or value of such a setting, in bytes.
-pub const MAX_ALIKE_BYTES: usize = 32;
+pub const MAX_SHARED_SETTING_BYTES: usize = 32;
 
 /// The most broken links that a node reports by gossip. Links to a host that no node can reach are also reported by all
 /// other nodes.
@@ -36,7 +36,7 @@ pub const MAX_HANDSHAKE_BYTES: usize = 2048;
 pub const MAX_PENDING_HANDSHAKES: usize = 128;
 
 /// The most pending handshakes from one address, so that one host cannot occupy every slot.
-pub const MAX_PENDING_OF_ADDRESS: usize = 64;
+pub const MAX_PENDING_PER_ADDRESS: usize = 64;
 
 /// The most clients connected to one node; more are refused. An idle client costs a file descriptor and a few KiB.
 pub const MAX_CLIENTS: usize = 512;
@@ -50,7 +50,7 @@ pub const MAX_INCARNATIONS: usize = 500;
 
 /// The hard limit on known incarnations, which no received datagram may exceed. A digest entry takes at most 85 bytes,
 /// so this many fit into one datagram.
-pub const HARD_INCARNATIONS: usize = 650;
+pub const HARD_MAX_INCARNATIONS: usize = 650;
 
 /// The largest gossip datagram that is sent or accepted, in bytes. UDP's own limit is 65,507.
 pub const MAX_DATAGRAM_BYTES: usize = 60_000;
@@ -80,7 +80,7 @@ pub const CLIENT_FRAME_BYTES: usize = MAX_MESSAGE_BYTES;
 
 /// The low watermark of the stream queue, in bytes. A link accepts a chunk of a large message only up to this level, so
 /// that small messages do not wait long.
-pub const CALM_BYTES: usize = 512 << 10;
+pub const LOW_WATERMARK_BYTES: usize = 512 << 10;
 
 /// The default grace period: how long a Down node can return without losing its ephemeral entries.
 pub const DEFAULT_GRACE: Duration = Duration::from_mins(10);

@@ -23,7 +23,7 @@ pub fn split(text: &str) -> Option<(&str, u16)> {
 }
 
 /// Yields `first`, and then the same address with each of the next `spare` ports.
-pub fn each(first: SocketAddr, spare: u16) -> impl Iterator<Item = SocketAddr> {
+pub fn addrs(first: SocketAddr, spare: u16) -> impl Iterator<Item = SocketAddr> {
     (first.port()..=first.port().saturating_add(spare)).map(move |port| {
         let mut addr = first;
         addr.set_port(port);
@@ -32,7 +32,7 @@ pub fn each(first: SocketAddr, spare: u16) -> impl Iterator<Item = SocketAddr> {
 }
 
 /// Expands a `host:port` with a port range into its addresses. Any other text is returned unchanged.
-pub fn names(text: &str) -> Vec<String> {
+pub fn expand(text: &str) -> Vec<String> {
     match split(text).and_then(|(first, spare)| Some((first.rsplit_once(':')?, spare))) {
         Some(((host, first), spare @ 1..)) => {
             let first: u16 = first.parse().unwrap_or_default();
@@ -85,19 +85,19 @@ mod tests {
     #[test]
     fn a_name_with_a_range_expands_to_one_name_per_port() {
         assert_eq!(
-            names("game-1.internal:7946-7948"),
+            expand("game-1.internal:7946-7948"),
             ["game-1.internal:7946", "game-1.internal:7947", "game-1.internal:7948"]
         );
-        assert_eq!(names("[fd00::1]:65534-65535"), ["[fd00::1]:65534", "[fd00::1]:65535"]);
+        assert_eq!(expand("[fd00::1]:65534-65535"), ["[fd00::1]:65534", "[fd00::1]:65535"]);
         for alone in ["game-1:7946", "game-1", "a:9-1", ""] {
-            assert_eq!(names(alone), [alone]);
+            assert_eq!(expand(alone), [alone]);
         }
     }
 
     #[test]
     fn each_port_of_a_range_has_an_address() {
         let ports =
-            |first: &str, spare| each(first.parse().unwrap(), spare).map(|addr| addr.to_string()).collect::<Vec<_>>();
+            |first: &str, spare| addrs(first.parse().unwrap(), spare).map(|addr| addr.to_string()).collect::<Vec<_>>();
         assert_eq!(ports("127.0.0.1:7946", 0), ["127.0.0.1:7946"]);
         assert_eq!(ports("[::1]:65534", 1), ["[::1]:65534", "[::1]:65535"]);
     }

@@ -11,25 +11,25 @@ use bytes::Bytes;
 use headcount_cluster::limits::{MAX_PENDING_HANDSHAKES, MAX_QUEUED_EVENTS};
 use headcount_cluster::link::frame::{self, ControlFrame};
 use headcount_cluster::link::handshake::{
-    Answer, Hello, Intent, Notice, PREFIX_BYTES, decode_answer, decode_prefix, encode,
+    GoneNotice, Hello, HelloReply, Intent, PREFIX_BYTES, decode_prefix, decode_reply, encode,
 };
-use headcount_cluster::{Class, ClusterEvent, Incarnation, Link, LinkFull, Member, NodeId};
+use headcount_cluster::{Class, ClusterEvent, Incarnation, Link, LinkSendError, Member, NodeId};
 use node::{DEADLINE, Node, config, eventually, run};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-async fn pair() -> (Node, Link, Node, Link) {
+async fn linked_pair() -> (Node, Link, Node, Link) {
     let mut a = Node::start("a", &[]).await;
     let mut b = Node::start("b", &[a.addr()]).await;
-    let ((_, to_b), (_, to_a)) = tokio::join!(a.linked("b"), b.linked("a"));
+    let ((_, to_b), (_, to_a)) = tokio::join!(a.wait_for_link("b"), b.wait_for_link("a"));
     (a, to_b, b, to_a)
 }
 
 #[test]
 fn frames_arrive_in_order_in_each_class_and_both_ways() {
     run(async {
-        let (mut a, to_b, mut b, to_a) = pair().await;
+        let (mut a, to_b, mut b, to_a) = linked_pair().await;
         for n in 0..500_u32 {
             let payload = Bytes::from(n.to_le_bytes().repeat(1 + n as usize % 50));
             to_b.try_send(Class::Stream, payload.clone()).unwrap();
@@ -38,7 +38,7 @@ fn frames_arrive_in_order_in_each_class_and_both_ways() {
         }
         let (mut stream, mut bulk) = (0_u32, 0_u32);
         while stream < 500 || bulk < 500 {
-            let ClusterEvent::Frame { class, payload, from } = b.next().await else {
+            let ClusterEvent::Frame { class, payload, from } = b.next_event().await else {
                 continue;
             };
             assert_eq!(from, a.cluster.me().origin());
@@ -47,7 +47,7 @@ fn frames_arrive_in_order_in_each_class_and_both_ways() {
             *next += 1;
         }
         for n in 0..500_u32 {
-            assert_eq!(a.frame(Class::Stream).await[..4], n.to_le_bytes());
+            assert_eq!(a.next_frame(Class::Stream).await[..4], n.to_le_bytes());
         }
     });
 }
@@ -55,16 +55,16 @@ fn frames_arrive_in_order_in_each_class_and_both_ways() {
 #[test]
 fn the_largest_frame_arrives_whole_and_a_larger_one_is_rejected() {
     run(async {
-        let (a, to_b, mut b, _to_a) = pair().await;
+        let (a, to_b, mut b, _to_a) = linked_pair().await;
         let max = 4 << 20;
         let largest = Bytes::from(vec![7; max - 1]);
         to_b.try_send(Class::Bulk, largest.clone()).unwrap();
-        assert_eq!(b.frame(Class::Bulk).await, largest);
+        assert_eq!(b.next_frame(Class::Bulk).await, largest);
         let over = Bytes::from(vec![7; max]);
         let error = to_b.try_send(Class::Bulk, over.clone()).unwrap_err();
-        assert!(matches!(error, LinkFull::TooLong { .. }));
+        assert!(matches!(error, LinkSendError::TooLong { .. }));
         assert_eq!(error.into_payload(), over);
-        assert!(matches!(to_b.try_send(Class::Control, Bytes::new()), Err(LinkFull::Reserved(_))));
+        assert!(matches!(to_b.try_send(Class::Control, Bytes::new()), Err(LinkSendError::Reserved(_))));
         assert_eq!(a.cluster.stats().links_lost, 0);
     });
 }
@@ -72,7 +72,7 @@ fn the_largest_frame_arrives_whole_and_a_larger_one_is_rejected() {
 #[test]
 fn a_stalled_peer_fills_the_outbox_and_writability_is_reported_later() {
     run(async {
-        let (mut a, to_b, mut b, _to_a) = pair().await;
+        let (mut a, to_b, mut b, _to_a) = linked_pair().await;
         let payload = Bytes::from(vec![1; 100_000]);
         let mut sent = 0;
         // Nothing reads b's events, so its channel fills, its reader blocks, TCP stalls and a's outbox fills.
@@ -80,33 +80,33 @@ fn a_stalled_peer_fills_the_outbox_and_writability_is_reported_later() {
             loop {
                 match to_b.try_send(Class::Stream, payload.clone()) {
                     Ok(()) => sent += 1,
-                    Err(LinkFull::Full(_)) if sent > MAX_QUEUED_EVENTS => return,
-                    Err(LinkFull::Full(_)) => tokio::time::sleep(Duration::from_millis(1)).await,
+                    Err(LinkSendError::Full(_)) if sent > MAX_QUEUED_EVENTS => return,
+                    Err(LinkSendError::Full(_)) => tokio::time::sleep(Duration::from_millis(1)).await,
                     Err(other) => panic!("{other}"),
                 }
             }
         });
         full.await.expect("the outbox fills");
-        assert!(to_b.queued_bytes(Class::Stream) >= 4 << 20 && to_b.has_room(Class::Bulk));
+        assert!(to_b.queued_bytes(Class::Stream) >= 4 << 20 && to_b.has_capacity(Class::Bulk));
         for _ in 0..sent {
-            b.frame(Class::Stream).await;
+            b.next_frame(Class::Stream).await;
         }
         a.until("room", |event| matches!(event, ClusterEvent::LinkWritable { .. }).then_some(())).await;
-        assert!(to_b.has_room(Class::Stream));
+        assert!(to_b.has_capacity(Class::Stream));
     });
 }
 
 #[test]
 fn an_idle_link_stays_up_and_a_closed_one_rejects_frames() {
     run(async {
-        let (mut a, to_b, b, _to_a) = pair().await;
+        let (mut a, to_b, b, _to_a) = linked_pair().await;
         let before = a.cluster.stats().frames_in;
         eventually("heartbeats arrive", || a.cluster.stats().frames_in > before + 20).await;
         assert_eq!(a.cluster.stats().links_lost, 0);
         drop(b);
         a.until("the end of the link", |event| matches!(event, ClusterEvent::LinkDown { .. }).then_some(())).await;
         assert!(to_b.is_closed());
-        assert!(matches!(to_b.try_send(Class::Stream, "late".into()), Err(LinkFull::Closed(_))));
+        assert!(matches!(to_b.try_send(Class::Stream, "late".into()), Err(LinkSendError::Closed(_))));
     });
 }
 
@@ -124,9 +124,9 @@ fn garbage_on_the_port_is_counted_and_leaves_the_node_alive() {
             let mut stream = TcpStream::connect(a.addr()).await.unwrap();
             stream.write_all(bytes).await.unwrap();
             stream.shutdown().await.unwrap();
-            let mut answer = Vec::new();
-            let _ = stream.read_to_end(&mut answer).await;
-            assert!(answer.is_empty());
+            let mut reply = Vec::new();
+            let _ = stream.read_to_end(&mut reply).await;
+            assert!(reply.is_empty());
         }
         let silent = TcpStream::connect(a.addr()).await.unwrap();
         eventually("all are counted", || a.cluster.stats().garbage_handshakes == 5).await;
@@ -135,7 +135,7 @@ fn garbage_on_the_port_is_counted_and_leaves_the_node_alive() {
         socket.send_to(b"not gossip", a.addr()).await.unwrap();
         eventually("the datagram is counted", || a.cluster.stats().garbage_datagrams == 1).await;
         let mut b = Node::start("b", &[a.addr()]).await;
-        b.linked("a").await;
+        b.wait_for_link("a").await;
     });
 }
 
@@ -149,15 +149,15 @@ fn a_flood_of_silent_connections_is_bounded() {
         }
         eventually("some are dropped", || a.cluster.stats().dropped_connections >= 1).await;
         let mut b = Node::start("b", &[a.addr()]).await;
-        b.linked("a").await;
+        b.wait_for_link("a").await;
     });
 }
 
 /// The handshake of a fake peer named `z`.
-fn hello(intent: Intent, notice: Option<Notice>) -> Hello {
+fn hello(intent: Intent, notice: Option<GoneNotice>) -> Hello {
     Hello {
         cluster: "headcount".into(),
-        alike: std::collections::BTreeMap::new(),
+        shared_settings: std::collections::BTreeMap::new(),
         member: Member {
             node: NodeId::new("z").unwrap(),
             incarnation: Incarnation(1),
@@ -170,14 +170,14 @@ fn hello(intent: Intent, notice: Option<Notice>) -> Hello {
 }
 
 /// Completes a handshake as `z`, and returns the connection so that the test can write raw bytes.
-async fn impostor(to: &Node) -> TcpStream {
+async fn fake_peer(to: &Node) -> TcpStream {
     let mut stream = TcpStream::connect(to.addr()).await.unwrap();
     stream.write_all(&encode(&hello(Intent::Link, None))).await.unwrap();
     let mut prefix = [0; PREFIX_BYTES];
     stream.read_exact(&mut prefix).await.unwrap();
     let mut body = vec![0; decode_prefix(&prefix).unwrap().1];
     stream.read_exact(&mut body).await.unwrap();
-    assert!(matches!(decode_answer(&body), Ok(Answer::Accepted { .. })));
+    assert!(matches!(decode_reply(&body), Ok(HelloReply::Accepted { .. })));
     stream
 }
 
@@ -192,9 +192,9 @@ fn an_oversized_or_invalid_frame_closes_the_link_and_is_counted() {
             (&[0, 0, 0, 0], "length 0"),
             (&[2, 0, 0, 0, 1, 99], "unknown control frame"),
         ];
-        for (n, (bytes, words)) in table.into_iter().enumerate() {
-            let mut stream = impostor(&a).await;
-            a.linked("z").await;
+        for (n, (bytes, expected)) in table.into_iter().enumerate() {
+            let mut stream = fake_peer(&a).await;
+            a.wait_for_link("z").await;
             stream.write_all(bytes).await.unwrap();
             let reason = a
                 .until("the end of the link", |event| match event {
@@ -202,7 +202,7 @@ fn an_oversized_or_invalid_frame_closes_the_link_and_is_counted() {
                     _ => None,
                 })
                 .await;
-            assert!(reason.contains(words), "{reason}");
+            assert!(reason.contains(expected), "{reason}");
             assert_eq!(a.cluster.stats().garbage_frames, n as u64 + 1);
         }
     });
@@ -214,27 +214,27 @@ fn an_oversized_or_invalid_frame_closes_the_link_and_is_counted() {
 fn a_node_that_leaves_takes_no_new_incarnation() {
     run(async {
         let mut a = Node::start("a", &[]).await;
-        let mut peer = impostor(&a).await;
-        a.linked("z").await;
+        let mut peer = fake_peer(&a).await;
+        a.wait_for_link("z").await;
         let me = a.cluster.me();
-        let hears = async {
-            let mut said = Vec::new();
-            while said != ControlFrame::Goodbye.payload() {
+        let receive_leave = async {
+            let mut payload = Vec::new();
+            while payload != ControlFrame::Leave.payload() {
                 let length = peer.read_u32_le().await.unwrap() as usize;
-                said.resize(length, 0);
-                peer.read_exact(&mut said).await.unwrap();
-                said.remove(0); // the class
+                payload.resize(length, 0);
+                peer.read_exact(&mut payload).await.unwrap();
+                payload.remove(0); // the class
             }
             let mut notice = TcpStream::connect(me.addr).await.unwrap();
-            let is_gone = Some(Notice::to(&me, Some(me.incarnation)));
-            notice.write_all(&encode(&hello(Intent::Notice, is_gone))).await.unwrap();
+            let is_gone = Some(GoneNotice::new(&me, Some(me.incarnation)));
+            notice.write_all(&encode(&hello(Intent::GoneNotice, is_gone))).await.unwrap();
             notice.read_to_end(&mut Vec::new()).await.unwrap();
             let mut confirmed = Vec::new();
-            frame::encode(Class::Control, &ControlFrame::GoodbyeConfirmed.payload(), &mut confirmed);
+            frame::encode(Class::Control, &ControlFrame::LeaveAck.payload(), &mut confirmed);
             peer.write_all(&confirmed).await.unwrap();
             peer
         };
-        let (report, _peer) = tokio::join!(a.cluster.leave(DEADLINE), hears);
+        let (report, _peer) = tokio::join!(a.cluster.leave(DEADLINE), receive_leave);
         assert_eq!(report.confirmed.len(), 1, "a new incarnation ends all links: {report:?}");
     });
 }
@@ -243,10 +243,10 @@ fn a_node_that_leaves_takes_no_new_incarnation() {
 fn a_silent_link_is_closed_and_a_second_link_replaces_the_first() {
     run(async {
         let mut a = Node::start("a", &[]).await;
-        let first = impostor(&a).await;
-        let (_, old) = a.linked("z").await;
-        let second = impostor(&a).await;
-        let (_, new) = a.linked("z").await;
+        let first = fake_peer(&a).await;
+        let (_, old) = a.wait_for_link("z").await;
+        let second = fake_peer(&a).await;
+        let (_, new) = a.wait_for_link("z").await;
         assert!(old.is_closed() && !new.is_closed());
         let reason = a
             .until("the end of the link", |event| match event {
@@ -272,7 +272,7 @@ fn an_invalid_configuration_is_rejected_before_a_socket_opens() {
 #[test]
 fn a_link_closed_by_its_user_is_reported_as_down() {
     run(async {
-        let (mut a, to_b, b, _to_a) = pair().await;
+        let (mut a, to_b, b, _to_a) = linked_pair().await;
         to_b.close("the layer above did not understand");
         drop(b); // it never comes back
         let down = timeout(
@@ -287,16 +287,16 @@ fn a_link_closed_by_its_user_is_reported_as_down() {
 #[test]
 fn a_failed_has_room_check_triggers_a_writable_event() {
     run(async {
-        let (mut a, to_b, mut b, _to_a) = pair().await;
+        let (mut a, to_b, mut b, _to_a) = linked_pair().await;
         // Check for room and then send, as the presence actor does.
         let full = timeout(DEADLINE, async {
             loop {
-                while to_b.has_room(Class::Stream) {
+                while to_b.has_capacity(Class::Stream) {
                     to_b.try_send(Class::Stream, Bytes::from(vec![0; 64 << 10])).unwrap();
                 }
                 // The socket buffers absorb some of the data first.
                 tokio::time::sleep(Duration::from_millis(20)).await;
-                if !to_b.has_room(Class::Stream) {
+                if !to_b.has_capacity(Class::Stream) {
                     return;
                 }
             }
@@ -304,13 +304,13 @@ fn a_failed_has_room_check_triggers_a_writable_event() {
         full.await.unwrap();
         let drain = async {
             loop {
-                b.frame(Class::Stream).await;
+                b.next_frame(Class::Stream).await;
             }
         };
         let writable = timeout(
             DEADLINE,
             a.until("room", |event| matches!(event, ClusterEvent::LinkWritable { .. }).then_some(())),
         );
-        tokio::select! { () = drain => {}, told = writable => assert!(told.is_ok(), "no event; room: {}", to_b.has_room(Class::Stream)) }
+        tokio::select! { () = drain => {}, reported = writable => assert!(reported.is_ok(), "no event; room: {}", to_b.has_capacity(Class::Stream)) }
     });
 }

@@ -9,18 +9,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use headcount_cluster::link::handshake::{Hello, Intent, Notice, Refusal, encode};
+use headcount_cluster::link::handshake::{GoneNotice, Hello, Intent, Refusal, encode};
 use headcount_cluster::{
     Class, Cluster, ClusterConfig, ClusterEvent, GoneReason, Incarnation, Member, MemberState, NodeId,
 };
 use headcount_cluster::{StartError, WallClock, WallMs, World};
-use node::cut::{BOTH_FAMILIES, OTHER_FAMILY, SEVERAL, Switch};
+use node::cut::{DUAL_STACK_NAME, IPV6_ONLY_NAME, MULTI_HOST_NAME, Switch};
 use node::{Node, config, dead_addr, eventually, run};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-fn names(node: &Node) -> Vec<String> {
+fn member_names(node: &Node) -> Vec<String> {
     node.cluster.members().iter().map(|(member, _)| member.node.to_string()).collect()
 }
 
@@ -30,11 +30,11 @@ fn three_nodes_find_each_other_through_one_seed() {
         let mut a = Node::start("a", &[]).await;
         let mut b = Node::start("b", &[a.addr()]).await;
         let mut c = Node::start("c", &[a.addr()]).await;
-        a.linked_with(&["b", "c"]).await;
-        b.linked_with(&["a", "c"]).await;
-        c.linked_with(&["a", "b"]).await;
+        a.wait_for_links(&["b", "c"]).await;
+        b.wait_for_links(&["a", "c"]).await;
+        c.wait_for_links(&["a", "b"]).await;
         for (node, others) in [(&a, ["b", "c"]), (&b, ["a", "c"]), (&c, ["a", "b"])] {
-            assert_eq!(names(node), others);
+            assert_eq!(member_names(node), others);
             assert_eq!(node.cluster.stats().links_up, 2);
         }
     });
@@ -50,7 +50,7 @@ fn two_nodes_with_each_other_as_the_only_seed_find_each_other() {
         (right.listen, right.advertise) = (second, second);
         let (left, right) = tokio::join!(Node::start_with(left), Node::start_with(right));
         let (mut left, mut right) = (left.unwrap(), right.unwrap());
-        tokio::join!(left.linked("b"), right.linked("a"));
+        tokio::join!(left.wait_for_link("b"), right.wait_for_link("a"));
     });
 }
 
@@ -59,9 +59,9 @@ fn member_up_is_reported_before_seeds_tried_and_link_up() {
     run(async {
         let a = Node::start("a", &[]).await;
         let mut b = Node::start("b", &[a.addr(), dead_addr()]).await;
-        assert!(matches!(b.next().await, ClusterEvent::MemberUp(member) if member.node.as_str() == "a"));
-        assert!(matches!(b.next().await, ClusterEvent::SeedsTried { answered: 1 }));
-        assert!(matches!(b.next().await, ClusterEvent::LinkUp { .. }));
+        assert!(matches!(b.next_event().await, ClusterEvent::MemberUp(member) if member.node.as_str() == "a"));
+        assert!(matches!(b.next_event().await, ClusterEvent::SeedsTried { accepted: 1 }));
+        assert!(matches!(b.next_event().await, ClusterEvent::LinkUp { .. }));
     });
 }
 
@@ -70,8 +70,8 @@ fn a_dead_seed_is_retried_and_found_when_it_starts() {
     run(async {
         let addr = dead_addr();
         let mut early = Node::start("early", &[addr]).await;
-        assert!(matches!(early.next().await, ClusterEvent::SeedsTried { answered: 0 }));
-        let ClusterEvent::Alone { tried } = early.next().await else {
+        assert!(matches!(early.next_event().await, ClusterEvent::SeedsTried { accepted: 0 }));
+        let ClusterEvent::Alone { tried } = early.next_event().await else {
             panic!("it is alone");
         };
         assert_eq!(tried.len(), 1);
@@ -79,8 +79,8 @@ fn a_dead_seed_is_retried_and_found_when_it_starts() {
         let mut late = config("late", &[]);
         (late.listen, late.advertise) = (addr, addr);
         let mut late = Node::start_with(late).await.unwrap();
-        early.linked("late").await;
-        late.linked("early").await;
+        early.wait_for_link("late").await;
+        late.wait_for_link("early").await;
     });
 }
 
@@ -105,8 +105,8 @@ fn a_seed_that_is_the_node_itself_is_ignored() {
         (config.listen, config.advertise) = (addr, addr);
         config.seeds.push(format!("localhost:{}", addr.port()));
         let mut alone = Node::start_with(config.clone()).await.unwrap();
-        assert!(matches!(alone.next().await, ClusterEvent::SeedsTried { answered: 0 }));
-        assert!(matches!(alone.next().await, ClusterEvent::Alone { .. }), "there is nobody to wait for");
+        assert!(matches!(alone.next_event().await, ClusterEvent::SeedsTried { accepted: 0 }));
+        assert!(matches!(alone.next_event().await, ClusterEvent::Alone { .. }), "there is nobody to wait for");
         let addr = dead_addr();
         (config.listen, config.advertise) = (addr, addr);
         config.seeds = vec![addr.to_string()];
@@ -118,7 +118,7 @@ fn a_seed_that_is_the_node_itself_is_ignored() {
 }
 
 /// A configuration whose only seed is the node's own port at `host`.
-fn with_its_own_port_for_seed(host: &str) -> ClusterConfig {
+fn self_seeded_config(host: &str) -> ClusterConfig {
     let addr = dead_addr();
     let mut config = config("a", &[]);
     (config.listen, config.advertise) = (addr, addr);
@@ -130,13 +130,13 @@ fn with_its_own_port_for_seed(host: &str) -> ClusterConfig {
 #[test]
 fn a_seed_that_turns_out_later_to_be_the_node_itself_is_not_waited_for() {
     run(async {
-        let config = with_its_own_port_for_seed("localhost");
+        let config = self_seeded_config("localhost");
         let switch = Switch::default();
         switch.cut();
-        let mut alone = Node::start_behind(&switch, config).await;
-        assert!(matches!(alone.next().await, ClusterEvent::SeedsTried { answered: 0 }));
+        let mut alone = Node::start_with_switch(&switch, config).await;
+        assert!(matches!(alone.next_event().await, ClusterEvent::SeedsTried { accepted: 0 }));
         switch.heal();
-        assert!(matches!(alone.next().await, ClusterEvent::Alone { .. }));
+        assert!(matches!(alone.next_event().await, ClusterEvent::Alone { .. }));
     });
 }
 
@@ -146,9 +146,9 @@ fn dead_seeds_are_reported_even_if_a_peer_found_the_node() {
     run(async {
         let mut found = Node::start("found", &[dead_addr()]).await;
         let mut other = Node::start("other", &[found.addr()]).await;
-        other.linked("found").await;
+        other.wait_for_link("found").await;
         found.until("Alone event", |event| matches!(event, ClusterEvent::Alone { .. }).then_some(())).await;
-        assert_eq!(names(&found), ["other"]);
+        assert_eq!(member_names(&found), ["other"]);
     });
 }
 
@@ -156,10 +156,10 @@ fn dead_seeds_are_reported_even_if_a_peer_found_the_node() {
 #[test]
 fn a_seed_name_with_several_addresses_is_waited_for() {
     run(async {
-        let config = with_its_own_port_for_seed(SEVERAL);
-        let mut alone = Node::start_behind(&Switch::default(), config).await;
-        assert!(matches!(alone.next().await, ClusterEvent::SeedsTried { answered: 0 }));
-        let ClusterEvent::Alone { tried } = alone.next().await else { panic!("it is alone") };
+        let config = self_seeded_config(MULTI_HOST_NAME);
+        let mut alone = Node::start_with_switch(&Switch::default(), config).await;
+        assert!(matches!(alone.next_event().await, ClusterEvent::SeedsTried { accepted: 0 }));
+        let ClusterEvent::Alone { tried } = alone.next_event().await else { panic!("it is alone") };
         assert!(!tried[0].1.contains("itself"), "{tried:?}");
     });
 }
@@ -168,10 +168,10 @@ fn a_seed_name_with_several_addresses_is_waited_for() {
 #[test]
 fn a_dual_stack_name_of_the_node_is_recognised_as_itself() {
     run(async {
-        let config = with_its_own_port_for_seed(BOTH_FAMILIES);
-        let mut alone = Node::start_behind(&Switch::default(), config).await;
-        assert!(matches!(alone.next().await, ClusterEvent::SeedsTried { answered: 0 }));
-        let ClusterEvent::Alone { tried } = alone.next().await else { panic!("it is alone") };
+        let config = self_seeded_config(DUAL_STACK_NAME);
+        let mut alone = Node::start_with_switch(&Switch::default(), config).await;
+        assert!(matches!(alone.next_event().await, ClusterEvent::SeedsTried { accepted: 0 }));
+        let ClusterEvent::Alone { tried } = alone.next_event().await else { panic!("it is alone") };
         assert!(tried[0].1.contains("itself"), "{tried:?}");
     });
 }
@@ -179,9 +179,9 @@ fn a_dual_stack_name_of_the_node_is_recognised_as_itself() {
 #[test]
 fn a_seed_with_only_another_address_family_is_reported() {
     run(async {
-        let mut config = with_its_own_port_for_seed(OTHER_FAMILY);
+        let mut config = self_seeded_config(IPV6_ONLY_NAME);
         config.join_timeout = Duration::from_millis(100);
-        let mut alone = Node::start_behind(&Switch::default(), config).await;
+        let mut alone = Node::start_with_switch(&Switch::default(), config).await;
         let tried = alone
             .until("it is alone", |event| match event {
                 ClusterEvent::Alone { tried } => Some(tried.clone()),
@@ -197,13 +197,13 @@ fn a_seed_with_only_another_address_family_is_reported() {
 fn an_unknown_newcomer_stops_when_its_name_is_in_use() {
     run(async {
         let first = Node::start("a", &[]).await;
-        let meeting = dead_addr();
-        let mut late = config("a", &[meeting]);
+        let seed_addr = dead_addr();
+        let mut late = config("a", &[seed_addr]);
         late.join_timeout = Duration::from_millis(100);
         let mut late = Node::start_with(late).await.unwrap();
         late.until("it is alone", |event| matches!(event, ClusterEvent::Alone { .. }).then_some(())).await;
         let mut seed = config("x", &[first.addr()]);
-        (seed.listen, seed.advertise) = (meeting, meeting);
+        (seed.listen, seed.advertise) = (seed_addr, seed_addr);
         let seed = Node::start_with(seed).await.unwrap();
         let by = late
             .until("supersession", |event| match event {
@@ -212,7 +212,7 @@ fn an_unknown_newcomer_stops_when_its_name_is_in_use() {
             })
             .await;
         assert_eq!(by.addr, first.addr());
-        assert!(names(&seed).contains(&"a".to_owned()));
+        assert!(member_names(&seed).contains(&"a".to_owned()));
         assert_eq!(seed.cluster.members()[0].0.addr, first.addr());
     });
 }
@@ -230,7 +230,7 @@ fn a_seed_of_another_cluster_is_a_descriptive_error() {
         assert!(matches!(refusals[0].1, Refusal::OtherCluster { .. }));
         assert!(error.to_string().contains("check the seed list"), "{error}");
         assert!(other.cluster.stats().refused.other_cluster >= 1);
-        assert!(names(&other).is_empty());
+        assert!(member_names(&other).is_empty());
     });
 }
 
@@ -245,7 +245,7 @@ fn a_seed_with_another_setting_is_an_error_that_names_it() {
         let error = Node::start_with(other).await.map(drop).unwrap_err();
         assert!(error.to_string().contains("its `rhythm` is slow, and this node's is fast"), "{error}");
         assert_eq!(seed.cluster.stats().refused.other_setting, 1);
-        assert!(names(&seed).is_empty());
+        assert!(member_names(&seed).is_empty());
     });
 }
 
@@ -257,8 +257,8 @@ fn a_seed_of_another_cluster_is_skipped_if_a_valid_seed_exists() {
         let theirs = Node::start_with(theirs).await.unwrap();
         let ours = Node::start("a", &[]).await;
         let mut b = Node::start("b", &[theirs.addr(), ours.addr()]).await;
-        b.linked("a").await;
-        assert!(names(&theirs).is_empty());
+        b.wait_for_link("a").await;
+        assert!(member_names(&theirs).is_empty());
     });
 }
 
@@ -267,7 +267,7 @@ fn a_name_that_a_live_node_has_is_refused() {
     run(async {
         let mut seed = Node::start("a", &[]).await;
         let _holder = Node::start("b", &[seed.addr()]).await;
-        seed.linked("b").await;
+        seed.wait_for_link("b").await;
         let error = Node::start_with(config("b", &[seed.addr()])).await.map(drop).unwrap_err();
         assert!(matches!(error, StartError::NameInUse { .. }), "{error}");
         let error = Node::start_with(config("a", &[seed.addr()])).await.map(drop).unwrap_err();
@@ -314,7 +314,7 @@ fn a_second_process_that_started_alone_does_not_stop_the_first() {
         assert!(!is_superseded(&mut first));
 
         let mut peer = Node::start("b", &[first.addr(), addr]).await;
-        peer.linked("a").await;
+        peer.wait_for_link("a").await;
         let before = refusals();
         eventually("it tries twice more", || refusals() >= before + 2).await;
         assert!(!is_superseded(&mut first));
@@ -330,8 +330,8 @@ fn the_older_of_two_nodes_with_one_name_stops_when_clusters_merge() {
         both.sort_by_key(|node| node.cluster.me().incarnation);
         let [mut older, newer] = both;
         let (mut x, mut y) = (Node::start("x", &[older.addr()]).await, Node::start("y", &[newer.addr()]).await);
-        tokio::join!(x.linked("b"), y.linked("b"));
-        let _between = Node::start("c", &[x.addr(), y.addr()]).await;
+        tokio::join!(x.wait_for_link("b"), y.wait_for_link("b"));
+        let _bridge = Node::start("c", &[x.addr(), y.addr()]).await;
         let by = older
             .until("supersession", |event| match event {
                 ClusterEvent::Superseded { by } => Some(by),
@@ -361,8 +361,8 @@ fn a_leaving_node_is_gone_at_once_and_its_last_frames_arrive_first() {
     run(async {
         let mut a = Node::start("a", &[]).await;
         let mut b = Node::start("b", &[a.addr()]).await;
-        a.linked("b").await;
-        let (_, link) = b.linked("a").await;
+        a.wait_for_link("b").await;
+        let (_, link) = b.wait_for_link("a").await;
         let leaver = b.cluster.me();
         link.try_send(Class::Stream, "last words".into()).unwrap();
         let began = Instant::now();
@@ -370,11 +370,11 @@ fn a_leaving_node_is_gone_at_once_and_its_last_frames_arrive_first() {
         assert!(began.elapsed() < Duration::from_secs(5));
         assert_eq!(report.confirmed.len(), 1);
         assert!(report.unconfirmed.is_empty());
-        assert_eq!(a.frame(Class::Stream).await, "last words");
-        assert!(matches!(a.next().await, ClusterEvent::LinkDown { .. }));
-        assert!(matches!(a.next().await, ClusterEvent::MemberGone(member, GoneReason::Left) if member == leaver));
+        assert_eq!(a.next_frame(Class::Stream).await, "last words");
+        assert!(matches!(a.next_event().await, ClusterEvent::LinkDown { .. }));
+        assert!(matches!(a.next_event().await, ClusterEvent::MemberGone(member, GoneReason::Left) if member == leaver));
         assert_eq!(a.cluster.gone(), [leaver.origin()]);
-        assert!(names(&a).is_empty());
+        assert!(member_names(&a).is_empty());
     });
 }
 
@@ -383,7 +383,7 @@ fn two_nodes_that_leave_at_once_do_not_wait_for_each_other() {
     run(async {
         let mut a = Node::start("a", &[]).await;
         let mut b = Node::start("b", &[a.addr()]).await;
-        tokio::join!(a.linked("b"), b.linked("a"));
+        tokio::join!(a.wait_for_link("b"), b.wait_for_link("a"));
         let began = Instant::now();
         tokio::join!(a.cluster.leave(Duration::from_secs(20)), b.cluster.leave(Duration::from_secs(20)));
         assert!(began.elapsed() < Duration::from_secs(10));
@@ -396,9 +396,9 @@ fn a_node_that_leaves_frees_its_port() {
         let a = Node::start("a", &[]).await;
         let addr = a.addr();
         a.cluster.leave(Duration::from_secs(1)).await;
-        let mut again = config("a", &[]);
-        (again.listen, again.advertise) = (addr, addr);
-        Node::start_with(again).await.unwrap();
+        let mut restarted = config("a", &[]);
+        (restarted.listen, restarted.advertise) = (addr, addr);
+        Node::start_with(restarted).await.unwrap();
     });
 }
 
@@ -407,7 +407,7 @@ fn a_node_that_dies_is_down_and_its_successor_makes_it_gone() {
     run(async {
         let mut a = Node::start("a", &[]).await;
         let mut b = Node::start("b", &[a.addr()]).await;
-        tokio::join!(a.linked("b"), b.linked("a"));
+        tokio::join!(a.wait_for_link("b"), b.wait_for_link("a"));
         let dead = b.cluster.me();
         drop(b);
         let died = Instant::now();
@@ -426,7 +426,7 @@ fn a_node_that_dies_is_down_and_its_successor_makes_it_gone() {
             _ => None,
         })
         .await;
-        let (peer, _) = a.linked("b").await;
+        let (peer, _) = a.wait_for_link("b").await;
         assert_eq!(peer, next);
     });
 }
@@ -436,7 +436,7 @@ fn a_restart_before_failure_detection_is_not_delayed() {
     run(async {
         let mut a = Node::start("a", &[]).await;
         let mut b = Node::start("b", &[a.addr()]).await;
-        tokio::join!(a.linked("b"), b.linked("a"));
+        tokio::join!(a.wait_for_link("b"), b.wait_for_link("a"));
         drop(b);
         a.until("the lost link", |event| match event {
             ClusterEvent::LinkDown { .. } => Some(()),
@@ -446,7 +446,7 @@ fn a_restart_before_failure_detection_is_not_delayed() {
         let began = Instant::now();
         let b = Node::start("b", &[a.addr()]).await;
         assert!(began.elapsed() < Duration::from_secs(1), "{:?}", began.elapsed());
-        let (peer, _) = a.linked("b").await;
+        let (peer, _) = a.wait_for_link("b").await;
         assert_eq!(peer, b.cluster.me());
     });
 }
@@ -465,13 +465,13 @@ fn a_node_whose_clock_was_set_back_starts_above_the_incarnation_that_is_known() 
     run(async {
         let mut a = Node::start("a", &[]).await;
         let mut b = Node::start("b", &[a.addr()]).await;
-        tokio::join!(a.linked("b"), b.linked("a"));
+        tokio::join!(a.wait_for_link("b"), b.wait_for_link("a"));
         let old = b.cluster.me();
         b.cluster.leave(Duration::from_secs(5)).await;
         let world = World { clock: Arc::new(StoppedClock), ..World::real() };
         let (cluster, _events) = Cluster::start(config("b", &[a.addr()]), world).await.unwrap();
         assert!(cluster.me().incarnation > old.incarnation);
-        let (peer, _) = a.linked("b").await;
+        let (peer, _) = a.wait_for_link("b").await;
         assert_eq!(peer, cluster.me());
     });
 }
@@ -485,11 +485,11 @@ fn a_node_declared_gone_takes_an_incarnation_above_the_highest_known() {
         let highest = me.incarnation.above(Incarnation(me.incarnation.0 + (1 << 40)), 0);
         let hello = Hello {
             cluster: "headcount".into(),
-            alike: BTreeMap::new(),
+            shared_settings: BTreeMap::new(),
             member: Member { node: NodeId::new("z").unwrap(), incarnation: Incarnation(1), addr: me.addr },
-            intent: Intent::Notice,
+            intent: Intent::GoneNotice,
             expected: Some(me.node.clone()),
-            notice: Some(Notice::to(&me, Some(highest))),
+            notice: Some(GoneNotice::new(&me, Some(highest))),
         };
         let mut stream = TcpStream::connect(a.addr()).await.unwrap();
         stream.write_all(&encode(&hello)).await.unwrap();
@@ -508,7 +508,7 @@ fn a_partition_within_the_grace_period_needs_no_new_incarnation() {
     run(async {
         let mut a = Node::start("a", &[]).await;
         let (mut b, switch) = Node::start_cuttable(config("b", &[a.addr()])).await;
-        tokio::join!(a.linked("b"), b.linked("a"));
+        tokio::join!(a.wait_for_link("b"), b.wait_for_link("a"));
         switch.cut();
         let mut down_and_unlinked = (false, false);
         a.until("death and a lost link", |event| {
@@ -532,18 +532,18 @@ fn a_partition_within_the_grace_period_needs_no_new_incarnation() {
             (up_and_linked == (true, true)).then_some(())
         })
         .await;
-        b.linked("a").await;
+        b.wait_for_link("a").await;
         assert_eq!(b.cluster.stats().reincarnations, 0);
     });
 }
 
 /// Partitions `lost` for longer than the other node's grace period, and then heals the partition.
-async fn outlast_grace(keeper: &str, lost: &str) {
-    let mut quick = config(keeper, &[]);
-    quick.grace = Duration::from_secs(1);
-    let mut a = Node::start_with(quick).await.unwrap();
+async fn outlast_grace(survivor: &str, lost: &str) {
+    let mut short_grace = config(survivor, &[]);
+    short_grace.grace = Duration::from_secs(1);
+    let mut a = Node::start_with(short_grace).await.unwrap();
     let (mut b, switch) = Node::start_cuttable(config(lost, &[a.addr()])).await;
-    tokio::join!(a.linked(lost), b.linked(keeper));
+    tokio::join!(a.wait_for_link(lost), b.wait_for_link(survivor));
     let old = b.cluster.me();
     switch.cut();
     a.until("the end of grace", |event| match event {
@@ -552,17 +552,17 @@ async fn outlast_grace(keeper: &str, lost: &str) {
     })
     .await;
     switch.heal();
-    let (was, new) = b
+    let (previous, new) = b
         .until("a new incarnation", |event| match event {
             ClusterEvent::Reincarnated { old, new } => Some((old, new)),
             _ => None,
         })
         .await;
-    assert_eq!(was, old);
+    assert_eq!(previous, old);
     assert!(new.incarnation > old.incarnation);
-    let (peer, _) = a.linked(lost).await;
+    let (peer, _) = a.wait_for_link(lost).await;
     assert_eq!(peer, new);
-    b.linked(keeper).await;
+    b.wait_for_link(survivor).await;
     assert_eq!(b.cluster.stats().reincarnations, 1);
     assert_eq!(a.cluster.stats().reincarnations, 0);
 }

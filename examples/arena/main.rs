@@ -5,11 +5,11 @@
 //! - `main`: one server: its node, its web page and its shutdown
 //! - `player`: a player's connection, from the matchmaking queue to the end of the match
 //! - `pong`: the match, a hosted actor; `court`: the rules
-//! - `../fleet.rs`: the launcher for three local servers
+//! - `../launcher.rs`: the launcher for three local servers
 
 mod court;
-#[path = "../fleet.rs"]
-mod fleet;
+#[path = "../launcher.rs"]
+mod launcher;
 mod player;
 mod pong;
 
@@ -22,18 +22,18 @@ use axum::routing::{any, get};
 use headcount::{Node, Presence as _};
 use tokio::net::TcpListener;
 
-use crate::fleet::{Trouble, told_to_stop};
+use crate::launcher::{BoxError, shutdown_signal};
 use crate::player::Arena;
 
 #[tokio::main]
 async fn main() -> ExitCode {
     let hint = "Open two of these pages, and press Play on both.\nThen `kill -9` the process that runs the match: the \
         match fails over to another server.";
-    fleet::run(hint, serve).await
+    launcher::run(hint, serve).await
 }
 
 /// Runs one server until it receives a shutdown signal.
-async fn serve(listener: TcpListener, listen: String, seeds: Vec<String>) -> Result<(), Trouble> {
+async fn serve(listener: TcpListener, listen: String, seeds: Vec<String>) -> Result<(), BoxError> {
     let address = listener.local_addr()?;
     let name = format!("arena-{}", address.port());
     let node = Node::builder(&name).cluster("arena").listen(listen).seeds(seeds);
@@ -50,7 +50,7 @@ async fn serve(listener: TcpListener, listen: String, seeds: Vec<String>) -> Res
     println!("{name} is open at http://{address}");
     tokio::select! {
         served = axum::serve(listener, routes) => served?,
-        stopped = told_to_stop() => stopped?,
+        stopped = shutdown_signal() => stopped?,
         reason = node.stopped() => return Err(reason.to_string().into()),
     }
     node.leave().await; // its matches move to other servers immediately

@@ -9,7 +9,7 @@ use headcount::{ClusterPresence, Leaderboard, Presence as _};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::fleet::Trouble;
+use crate::launcher::BoxError;
 use crate::pong::{Pong, Steer};
 
 #[derive(Clone)]
@@ -37,16 +37,17 @@ pub(crate) async fn connect(
     }
     upgrade.max_message_size(64).on_upgrade(async move |mut socket| {
         // On any other error the socket closes, and the browser tries the next server.
-        let words = match visit(&arena, player, &mut socket).await.map_err(|trouble| trouble.downcast().map(|it| *it)) {
-            Ok(()) | Err(Ok(ActorError::NoSuchActor { .. } | ActorError::NoSeat { .. })) => "The match is over.",
-            Err(Ok(ActorError::Replaced)) => "Another page is already waiting with your name.",
-            Err(_) => return,
-        };
-        let _ = send(&mut socket, json!({ "over": words, "best": arena.wins.top(5) })).await;
+        let reason =
+            match handle_player(&arena, player, &mut socket).await.map_err(|error| error.downcast().map(|it| *it)) {
+                Ok(()) | Err(Ok(ActorError::NoSuchActor { .. } | ActorError::NoSeat { .. })) => "The match is over.",
+                Err(Ok(ActorError::Replaced)) => "Another page is already waiting with your name.",
+                Err(_) => return,
+            };
+        let _ = send(&mut socket, json!({ "over": reason, "best": arena.wins.top(5) })).await;
     })
 }
 
-async fn visit(arena: &Arena, Player { name, id }: Player, socket: &mut WebSocket) -> Result<(), Trouble> {
+async fn handle_player(arena: &Arena, Player { name, id }: Player, socket: &mut WebSocket) -> Result<(), BoxError> {
     let servers = arena.presence.smembers("servers").await?;
     let servers: Vec<_> = servers.iter().map(|server| String::from_utf8_lossy(server)).collect();
     send(socket, json!({ "servers": servers, "best": arena.wins.top(5) })).await?;
@@ -69,7 +70,7 @@ async fn visit(arena: &Arena, Player { name, id }: Player, socket: &mut WebSocke
     outcome
 }
 
-async fn play(seat: &mut Seat<Pong>, socket: &mut WebSocket) -> Result<(), Trouble> {
+async fn play(seat: &mut Seat<Pong>, socket: &mut WebSocket) -> Result<(), BoxError> {
     loop {
         tokio::select! {
             update = seat.recv() => match update {
@@ -87,6 +88,6 @@ async fn play(seat: &mut Seat<Pong>, socket: &mut WebSocket) -> Result<(), Troub
     }
 }
 
-async fn send(socket: &mut WebSocket, news: Value) -> Result<(), axum::Error> {
-    socket.send(Message::text(news.to_string())).await
+async fn send(socket: &mut WebSocket, update: Value) -> Result<(), axum::Error> {
+    socket.send(Message::text(update.to_string())).await
 }

@@ -6,7 +6,7 @@ use actix::prelude::*;
 use headcount::actors::{Calls, Here, Hosted};
 use serde::{Deserialize, Serialize};
 
-use crate::court::{Court, REST};
+use crate::court::{Court, SERVE_DELAY_STEPS};
 
 const STEP: Duration = Duration::from_millis(33);
 
@@ -42,7 +42,7 @@ impl Hosted for Pong {
 
     fn begin(here: Here<Self>, saved: Option<Court>) -> Self {
         let mut court = saved.unwrap_or_else(Court::new);
-        court.rest = REST; // pause, so that the players can find the ball again
+        court.rest = SERVE_DELAY_STEPS; // pause, so that the players can find the ball again
         Self { here, court }
     }
 
@@ -51,12 +51,12 @@ impl Hosted for Pong {
     }
 
     fn joined(&mut self, player: &str, _: &mut Context<Self>) {
-        self.court.enter(player);
-        self.show();
+        self.court.add_player(player);
+        self.emit_frame();
     }
 
     fn left(&mut self, player: &str, _: &mut Context<Self>) {
-        self.court.give_up(player);
+        self.court.forfeit(player);
     }
 }
 
@@ -81,7 +81,7 @@ impl Handler<Steer> for Pong {
 impl Pong {
     fn step(&mut self, ctx: &mut Context<Self>) {
         self.court.step();
-        self.show();
+        self.emit_frame();
         self.here.save();
         match &self.court.winner {
             None => _ = ctx.run_later(STEP, Self::step),
@@ -89,7 +89,7 @@ impl Pong {
         }
     }
 
-    fn show(&self) {
+    fn emit_frame(&self) {
         let (server, process) = (self.here.node().to_string(), std::process::id());
         if !self.court.sides.is_empty() {
             self.here.emit(&Frame { court: self.court.clone(), server, process });

@@ -22,7 +22,7 @@ type Socket = socketioxide::extract::SocketRef<Adapter>;
 /// A call and its target sockets: all of them, or those in some rooms.
 #[derive(Deserialize)]
 struct Call {
-    act: Act,
+    act: Action,
     #[serde(default)]
     to: Vec<String>,
     #[serde(default)]
@@ -35,7 +35,7 @@ struct Call {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Act {
+enum Action {
     Emit(Value),
     EmitBinary(Vec<u8>),
     EmitWithAck(Value),
@@ -69,20 +69,20 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
 fn add_namespace(io: &Io, path: String) {
     let server = io.clone();
-    let greet = async move |socket: Socket| {
+    let on_connect = async move |socket: Socket| {
         socket.on("join", async |socket: Socket, Data(room): Data<String>, done: AckSender<Adapter>| {
             socket.join(room);
             let _ = done.send(&()); // the client may have disconnected
         });
         socket.on("call", async move |socket: Socket, Data(call): Data<Call>, done: AckSender<Adapter>| {
-            let outcome = match carry_out(&server, &socket, call).await {
+            let outcome = match execute(&server, &socket, call).await {
                 Ok(result) => json!({ "ok": result }),
                 Err(error) => json!({ "error": error.to_string() }),
             };
             let _ = done.send(&outcome);
         });
     };
-    io.ns(path, greet.with(admit));
+    io.ns(path, on_connect.with(admit));
 }
 
 /// Rejects some clients, but only after they have joined a room.
@@ -95,46 +95,46 @@ async fn admit(socket: Socket, TryData(auth): TryData<Value>) -> Result<(), &'st
     Ok(())
 }
 
-async fn carry_out(io: &Io, socket: &Socket, call: Call) -> Result<Value, Box<dyn Error>> {
+async fn execute(io: &Io, socket: &Socket, call: Call) -> Result<Value, Box<dyn Error>> {
     let Call { act, to, except, as_socket, timeout_ms } = call;
-    let mut chosen = if as_socket {
+    let mut targets = if as_socket {
         socket.broadcast()
     } else {
         io.of(socket.ns()).ok_or("this namespace has been deleted")?.broadcast()
     };
     if !to.is_empty() {
-        chosen = chosen.to(to);
+        targets = targets.to(to);
     }
     if !except.is_empty() {
-        chosen = chosen.except(except);
+        targets = targets.except(except);
     }
     if let Some(timeout) = timeout_ms {
-        chosen = chosen.timeout(Duration::from_millis(timeout));
+        targets = targets.timeout(Duration::from_millis(timeout));
     }
     match act {
-        Act::Emit(value) => chosen.emit("said", &value).await?,
-        Act::EmitBinary(bytes) => chosen.emit("said", &Bytes::from(bytes)).await?,
-        Act::EmitWithAck(value) => {
-            let acks = chosen.emit_with_ack::<_, Value>("asked", &value).await?;
+        Action::Emit(value) => targets.emit("said", &value).await?,
+        Action::EmitBinary(bytes) => targets.emit("said", &Bytes::from(bytes)).await?,
+        Action::EmitWithAck(value) => {
+            let acks = targets.emit_with_ack::<_, Value>("asked", &value).await?;
             let acks = acks.map(|(id, ack)| (id.to_string(), ack.unwrap_or_else(|error| json!(error.to_string()))));
             return Ok(json!(acks.collect::<Vec<_>>().await));
         }
-        Act::Join(room) => chosen.join(room).await?,
-        Act::Leave(room) => chosen.leave(room).await?,
-        Act::Disconnect => chosen.disconnect().await?,
-        Act::Rooms => return Ok(json!(chosen.rooms().await?)),
-        Act::FetchSockets => {
-            let sockets = chosen.fetch_sockets().await?;
+        Action::Join(room) => targets.join(room).await?,
+        Action::Leave(room) => targets.leave(room).await?,
+        Action::Disconnect => targets.disconnect().await?,
+        Action::Rooms => return Ok(json!(targets.rooms().await?)),
+        Action::FetchSockets => {
+            let sockets = targets.fetch_sockets().await?;
             return Ok(json!(sockets.iter().map(|socket| socket.data().id.to_string()).collect::<Vec<_>>()));
         }
-        Act::JoinOne(id, room) => {
-            let sockets = chosen.fetch_sockets().await?;
+        Action::JoinOne(id, room) => {
+            let sockets = targets.fetch_sockets().await?;
             let one = sockets.iter().find(|socket| socket.data().id.to_string() == id).ok_or("no such socket")?;
             one.join(room).await?;
             return Ok(json!(one.rooms().await?));
         }
-        Act::DeleteNamespace(path) => io.delete_ns(path),
-        Act::AddNamespace(path) => add_namespace(io, path),
+        Action::DeleteNamespace(path) => io.delete_ns(path),
+        Action::AddNamespace(path) => add_namespace(io, path),
     }
     Ok(Value::Null)
 }

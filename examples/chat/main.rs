@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 use tracing_subscriber::EnvFilter;
 
 /// Any error.
-type Trouble = Box<dyn Error + Send + Sync>;
+type BoxError = Box<dyn Error + Send + Sync>;
 
 /// A client's socket, through which the server can also reach the clients of other servers.
 type Socket = SocketRef<HeadcountAdapter<Emitter>>;
@@ -32,10 +32,10 @@ type Socket = SocketRef<HeadcountAdapter<Emitter>>;
 const SERVERS: [(u16, u16); 3] = [(8011, 9011), (8012, 9012), (8013, 9013)];
 
 /// The packet queue length for each client. Further packets are dropped, and one burst can fill the default of 128.
-const CLIENT_QUEUE: usize = 16 * 1024;
+const CLIENT_QUEUE_PACKETS: usize = 16 * 1024;
 
 /// The maximum length of a chat message, in bytes.
-const MAX_LINE_BYTES: usize = 2048;
+const MAX_MESSAGE_BYTES: usize = 2048;
 
 /// A chat with rooms, on several servers.
 #[derive(Parser)]
@@ -59,7 +59,7 @@ struct Guest {
 }
 
 #[derive(Serialize)]
-struct Line<'a> {
+struct ChatMessage<'a> {
     name: &'a str,
     text: &'a str,
 }
@@ -72,19 +72,19 @@ async fn main() -> ExitCode {
     log.with_writer(std::io::stderr).init();
     let outcome = match port {
         Some(port) => serve(port, listen, seeds).await,
-        None => start_three().await,
+        None => start_cluster().await,
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
-        Err(trouble) => {
-            eprintln!("error: {trouble}");
+        Err(error) => {
+            eprintln!("error: {error}");
             ExitCode::FAILURE
         }
     }
 }
 
 /// Runs one server until it receives a shutdown signal.
-async fn serve(port: u16, listen: String, seeds: Vec<String>) -> Result<(), Trouble> {
+async fn serve(port: u16, listen: String, seeds: Vec<String>) -> Result<(), BoxError> {
     let address = format!("127.0.0.1:{port}");
     let listener =
         TcpListener::bind(&address).await.map_err(|error| format!("cannot serve the page at {address}: {error}"))?;
@@ -93,18 +93,18 @@ async fn serve(port: u16, listen: String, seeds: Vec<String>) -> Result<(), Trou
     node.presence().owned().sadd("servers", &address).await?; // so that browsers can fail over to this server
 
     let (layer, io) = SocketIo::builder()
-        .max_buffer_size(CLIENT_QUEUE)
+        .max_buffer_size(CLIENT_QUEUE_PACKETS)
         .with_adapter::<HeadcountAdapter<_>>(node.socketio()) // the only change needed for several servers
         .build_layer();
     let presence = node.presence();
-    let greet = async move |socket: Socket, Data(guest): Data<Guest>| {
+    let on_connect = async move |socket: Socket, Data(guest): Data<Guest>| {
         if let Ok(servers) = presence.smembers("servers").await {
             let servers: Vec<_> = servers.iter().map(|server| String::from_utf8_lossy(server)).collect();
             let _ = socket.emit("servers", &[servers]); // the browser may have disconnected
         }
-        enter(&socket, guest).await;
+        join_room(&socket, guest).await;
     };
-    io.ns("/", greet.with(check));
+    io.ns("/", on_connect.with(validate));
 
     let page = Html(include_str!("page.html"));
     let routes = Router::new().route("/", get(page)).layer(layer);
@@ -112,7 +112,7 @@ async fn serve(port: u16, listen: String, seeds: Vec<String>) -> Result<(), Trou
     println!("chat-{port} is open at http://{address}  (process {})", std::process::id());
 
     tokio::select! {
-        stopped = told_to_stop() => stopped?,
+        stopped = shutdown_signal() => stopped?,
         reason = node.stopped() => return Err(reason.to_string().into()),
     }
     io.close().await; // browsers reconnect to another server
@@ -122,9 +122,9 @@ async fn serve(port: u16, listen: String, seeds: Vec<String>) -> Result<(), Trou
 }
 
 /// Validates a guest before the connection is accepted.
-async fn check(_: Socket, Data(guest): Data<Guest>) -> Result<(), &'static str> {
-    let is_welcome = |text: &str| !text.trim().is_empty() && text.chars().count() <= 24;
-    if is_welcome(&guest.name) && is_welcome(&guest.room) {
+async fn validate(_: Socket, Data(guest): Data<Guest>) -> Result<(), &'static str> {
+    let is_valid = |text: &str| !text.trim().is_empty() && text.chars().count() <= 24;
+    if is_valid(&guest.name) && is_valid(&guest.room) {
         Ok(())
     } else {
         Err("a name and a room must each have 1 to 24 characters")
@@ -132,26 +132,26 @@ async fn check(_: Socket, Data(guest): Data<Guest>) -> Result<(), &'static str> 
 }
 
 /// Adds a guest to a room, and relays the guest's messages to its members on all servers.
-async fn enter(socket: &Socket, Guest { name, room }: Guest) {
+async fn join_room(socket: &Socket, Guest { name, room }: Guest) {
     socket.join(room.clone());
-    tell(socket, &room, &name, "joined").await;
-    let (speaker, place) = (name.clone(), room.clone());
+    notify(socket, &room, &name, "joined").await;
+    let (speaker, target_room) = (name.clone(), room.clone());
     socket.on("say", async move |socket: Socket, Data(text): Data<String>| {
-        if text.len() <= MAX_LINE_BYTES {
-            let line = Line { name: &speaker, text: &text };
-            let _ = socket.within(place).emit("line", &line).await;
+        if text.len() <= MAX_MESSAGE_BYTES {
+            let line = ChatMessage { name: &speaker, text: &text };
+            let _ = socket.within(target_room).emit("line", &line).await;
         }
     });
-    socket.on_disconnect(async move |socket: Socket| tell(&socket, &room, &name, "left").await);
+    socket.on_disconnect(async move |socket: Socket| notify(&socket, &room, &name, "left").await);
 }
 
 /// Notifies the other members of a room that a guest has joined or left.
-async fn tell(socket: &Socket, room: &str, name: &str, does: &str) {
-    let _ = socket.to(room.to_owned()).emit("notice", &format!("{name} {does}")).await; // some may be gone
+async fn notify(socket: &Socket, room: &str, name: &str, action: &str) {
+    let _ = socket.to(room.to_owned()).emit("notice", &format!("{name} {action}")).await; // some may be gone
 }
 
 /// Starts three servers as separate processes, so that any of them can be killed, and waits for all to exit.
-async fn start_three() -> Result<(), Trouble> {
+async fn start_cluster() -> Result<(), BoxError> {
     println!("Starting three servers. Open the pages of two, and join the same room.");
     println!("Then `kill -9` a process: its users reconnect to another server. Ctrl-C stops all servers.\n");
     let mut servers = JoinSet::new();
@@ -168,7 +168,7 @@ async fn start_three() -> Result<(), Trouble> {
 }
 
 /// Waits for Ctrl-C or SIGTERM.
-async fn told_to_stop() -> std::io::Result<()> {
+async fn shutdown_signal() -> std::io::Result<()> {
     #[cfg(unix)]
     {
         let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;

@@ -7,10 +7,10 @@
 //! - `main`: one server: its node, its web page and its shutdown
 //! - `room`: a player in a room
 //! - `stars`: the game
-//! - `../fleet.rs`: the launcher for three local servers
+//! - `../launcher.rs`: the launcher for three local servers
 
-#[path = "../fleet.rs"]
-mod fleet;
+#[path = "../launcher.rs"]
+mod launcher;
 mod room;
 mod stars;
 
@@ -26,24 +26,24 @@ use axum::routing::{any, get};
 use headcount::{ClusterPresence, Node, Tracking as _};
 use tokio::net::TcpListener;
 
-use crate::fleet::{Trouble, told_to_stop};
+use crate::launcher::{BoxError, shutdown_signal};
 use crate::room::Player;
 
 /// The maximum size of a request from a browser.
 const MAX_REQUEST_BYTES: usize = 2048;
 
 /// How long a server that is shutting down waits for its players to move to another.
-const FAREWELL: Duration = Duration::from_secs(2);
+const DRAIN_TIME: Duration = Duration::from_secs(2);
 
 #[tokio::main]
 async fn main() -> ExitCode {
     let hint = "Open one of these pages and join. It links to the other servers, for a second player.\nThen `kill -9` \
         a process: its players reconnect to another server.";
-    fleet::run(hint, serve).await
+    launcher::run(hint, serve).await
 }
 
 /// Runs one server until it receives a shutdown signal.
-async fn serve(listener: TcpListener, listen: String, seeds: Vec<String>) -> Result<(), Trouble> {
+async fn serve(listener: TcpListener, listen: String, seeds: Vec<String>) -> Result<(), BoxError> {
     let address = listener.local_addr()?;
     let name = format!("game-{}", address.port());
     let node = Node::builder(&name).cluster("game").listen(listen).seeds(seeds);
@@ -51,7 +51,7 @@ async fn serve(listener: TcpListener, listen: String, seeds: Vec<String>) -> Res
     node.ready().await?;
     let presence = node.presence();
     // List this server, so that browsers can fail over to it.
-    let open = presence.track("servers", &name, address.to_string()).await?;
+    let listing = presence.track("servers", &name, address.to_string()).await?;
 
     let page = Html(include_str!("page.html"));
     let routes = Router::new().route("/", get(page)).route("/play", any(play)).with_state(presence);
@@ -59,11 +59,11 @@ async fn serve(listener: TcpListener, listen: String, seeds: Vec<String>) -> Res
     println!("{name} is open at http://{address}");
 
     tokio::select! {
-        stopped = told_to_stop() => stopped?,
+        stopped = shutdown_signal() => stopped?,
         reason = node.stopped() => return Err(reason.to_string().into()),
     }
-    drop(open); // browsers see this, and join another server before they leave this one
-    tokio::time::sleep(FAREWELL).await;
+    drop(listing); // browsers see this, and join another server before they leave this one
+    tokio::time::sleep(DRAIN_TIME).await;
     serving.abort();
     node.leave().await;
     Ok(())
@@ -73,7 +73,7 @@ async fn serve(listener: TcpListener, listen: String, seeds: Vec<String>) -> Res
 /// check the request's `Origin` here.
 async fn play(State(presence): State<ClusterPresence>, player: Query<Player>, upgrade: WebSocketUpgrade) -> Response {
     let Query(player) = player;
-    if !player.is_welcome() {
+    if !player.is_valid() {
         return (StatusCode::BAD_REQUEST, "a name and a room must each have 1 to 24 characters").into_response();
     }
     upgrade.max_message_size(MAX_REQUEST_BYTES).on_upgrade(|socket| room::play(presence, player, socket))

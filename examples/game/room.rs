@@ -14,14 +14,14 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep, timeout};
 
-use crate::Trouble;
+use crate::BoxError;
 use crate::stars::{self, text};
 
 /// A browser is disconnected if it stops reading, or stops responding to pings, for this long.
-const SILENCE: Duration = Duration::from_secs(20);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The rate limit: the minimum time between one browser's requests. It does not delay other players.
-const PAUSE: Duration = Duration::from_millis(20);
+const MIN_REQUEST_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A player and the room to join. A game with a login takes the name from the account.
 #[derive(Deserialize)]
@@ -39,19 +39,19 @@ enum Request {
 }
 
 impl Player {
-    pub(crate) fn is_welcome(&self) -> bool {
-        [&self.name, &self.room].iter().all(|word| !word.trim().is_empty() && word.chars().count() <= 24)
+    pub(crate) fn is_valid(&self) -> bool {
+        [&self.name, &self.room].iter().all(|text| !text.trim().is_empty() && text.chars().count() <= 24)
     }
 }
 
 /// Serves a player until the connection closes.
-pub(crate) async fn play(presence: ClusterPresence, player: Player, mut page: WebSocket) {
-    if let Err(trouble) = stay(&presence, player, &mut page).await {
-        let _ = tell(&mut page, json!({ "trouble": trouble.to_string() })).await; // the connection may be broken
+pub(crate) async fn play(presence: ClusterPresence, player: Player, mut socket: WebSocket) {
+    if let Err(error) = run_session(&presence, player, &mut socket).await {
+        let _ = send_json(&mut socket, json!({ "trouble": error.to_string() })).await; // the connection may be broken
     }
 }
 
-async fn stay(presence: &ClusterPresence, player: Player, page: &mut WebSocket) -> Result<(), Trouble> {
+async fn run_session(presence: &ClusterPresence, player: Player, socket: &mut WebSocket) -> Result<(), BoxError> {
     let Player { name, room } = player;
     let topic = format!("room:{room}");
     // The player is present until this is dropped or the server dies.
@@ -62,15 +62,15 @@ async fn stay(presence: &ClusterPresence, player: Player, page: &mut WebSocket) 
     let mut chat = presence.subscribe(&topic).await?;
     let mut changes = presence.watch_prefix(stars::prefix(&room)).await?;
     let mut claims = JoinSet::new();
-    let mut pings = interval(SILENCE / 4);
-    let mut heard = Instant::now();
+    let mut pings = interval(IDLE_TIMEOUT / 4);
+    let mut last_received = Instant::now();
 
-    tell(page, json!({ "you": me, "sky": stars::sky(presence, &room).await? })).await?;
+    send_json(socket, json!({ "you": me, "sky": stars::game_state(presence, &room).await? })).await?;
     loop {
-        let news = tokio::select! {
-            Some(diff) = players.recv() => json!({ "players": changed(&diff) }),
-            Some(diff) = servers.recv() => json!({ "servers": changed(&diff) }),
-            Some(_) = changes.recv() => json!({ "sky": stars::sky(presence, &room).await? }),
+        let update = tokio::select! {
+            Some(diff) = players.recv() => json!({ "players": diff_to_json(&diff) }),
+            Some(diff) = servers.recv() => json!({ "servers": diff_to_json(&diff) }),
+            Some(_) = changes.recv() => json!({ "sky": stars::game_state(presence, &room).await? }),
             Some(event) = chat.recv() => match event {
                 Event::Message { payload, .. } => match serde_json::from_slice::<Value>(&payload) {
                     Ok(line) if line["from"] != me => json!({ "line": line }),
@@ -80,11 +80,11 @@ async fn stay(presence: &ClusterPresence, player: Player, page: &mut WebSocket) 
             },
             Some(claim) = claims.join_next() => match claim? {
                 Ok(()) => continue,
-                Err(error) => json!({ "trouble": in_words(&error) }),
+                Err(error) => json!({ "trouble": describe_error(&error) }),
             },
-            message = page.recv() => {
+            message = socket.recv() => {
                 let Some(message) = message else { return Ok(()) };
-                heard = Instant::now();
+                last_received = Instant::now();
                 let Message::Text(request) = message? else { continue };
                 match serde_json::from_str(&request)? {
                     Request::Say(text) => {
@@ -96,23 +96,23 @@ async fn stay(presence: &ClusterPresence, player: Player, page: &mut WebSocket) 
                     }
                     Request::Take(_) => {} // only one claim at a time
                 }
-                sleep(PAUSE).await;
+                sleep(MIN_REQUEST_INTERVAL).await;
                 continue;
             }
             _ = pings.tick() => {
-                if heard.elapsed() > SILENCE {
+                if last_received.elapsed() > IDLE_TIMEOUT {
                     return Ok(());
                 }
-                send(page, Message::Ping(Bytes::new())).await?; // the browser replies automatically
+                send(socket, Message::Ping(Bytes::new())).await?; // the browser replies automatically
                 json!({}) // a heartbeat for the page's script
             }
         };
-        tell(page, news).await?;
+        send_json(socket, update).await?;
     }
 }
 
 /// Explains to the player why a claim failed.
-fn in_words(error: &Error) -> String {
+fn describe_error(error: &Error) -> String {
     match error {
         Error::TryAgain(_) => "Servers are joining or leaving. The star is still there: try again.".into(),
         Error::OutcomeUnknown => "A server failed while you were collecting this star. It may be lost.".into(),
@@ -120,11 +120,11 @@ fn in_words(error: &Error) -> String {
     }
 }
 
-fn changed(diff: &Diff) -> Value {
-    json!({ "joins": sessions(&diff.joins), "leaves": sessions(&diff.leaves) })
+fn diff_to_json(diff: &Diff) -> Value {
+    json!({ "joins": sessions_to_json(&diff.joins), "leaves": sessions_to_json(&diff.leaves) })
 }
 
-fn sessions(presences: &Presences) -> Vec<Value> {
+fn sessions_to_json(presences: &Presences) -> Vec<Value> {
     let mut all = Vec::new();
     for (name, sessions) in presences {
         for session in sessions {
@@ -136,10 +136,10 @@ fn sessions(presences: &Presences) -> Vec<Value> {
     all
 }
 
-async fn tell(page: &mut WebSocket, news: Value) -> Result<(), Trouble> {
-    send(page, Message::text(news.to_string())).await
+async fn send_json(socket: &mut WebSocket, update: Value) -> Result<(), BoxError> {
+    send(socket, Message::text(update.to_string())).await
 }
 
-async fn send(page: &mut WebSocket, message: Message) -> Result<(), Trouble> {
-    Ok(timeout(SILENCE, page.send(message)).await??)
+async fn send(socket: &mut WebSocket, message: Message) -> Result<(), BoxError> {
+    Ok(timeout(IDLE_TIMEOUT, socket.send(message)).await??)
 }

@@ -10,7 +10,7 @@ use headcount::{Bytes, ClusterPresence, Error, Presence as _};
 use serde_json::{Value, json};
 
 /// The star and the points of an idle room expire after this many seconds.
-const HOUR: i64 = 3600;
+const TTL_SECONDS: i64 = 3600;
 
 /// The key prefix for a room's game.
 pub(crate) fn prefix(room: &str) -> String {
@@ -18,7 +18,7 @@ pub(crate) fn prefix(room: &str) -> String {
 }
 
 /// Reads the star and the points from this server's replica.
-pub(crate) async fn sky(presence: &ClusterPresence, room: &str) -> Result<Value, Error> {
+pub(crate) async fn game_state(presence: &ClusterPresence, room: &str) -> Result<Value, Error> {
     let star = presence.get(prefix(room) + "star").await?;
     let points = presence.hgetall(prefix(room) + "points").await?;
     let points: BTreeMap<String, i64> = points.iter().map(|(player, points)| (text(player), number(points))).collect();
@@ -27,10 +27,10 @@ pub(crate) async fn sky(presence: &ClusterPresence, room: &str) -> Result<Value,
 
 /// Awards a player the point for a star, unless another was faster. This can take a few seconds during failover.
 pub(crate) async fn take(presence: ClusterPresence, room: String, player: String, star: u32) -> Result<(), Error> {
-    let (shining, next) = (star.to_string(), (i64::from(star) + 1).to_string());
-    let shining = (star > 0).then_some(shining.as_bytes()); // the first star has no key yet
-    if presence.compare_and_set_ex(prefix(&room) + "star", shining, next, HOUR).await? {
-        presence.hincrbyex(prefix(&room) + "points", player, 1, HOUR).await?;
+    let (current, next) = (star.to_string(), (i64::from(star) + 1).to_string());
+    let current = (star > 0).then_some(current.as_bytes()); // the first star has no key yet
+    if presence.compare_and_set_ex(prefix(&room) + "star", current, next, TTL_SECONDS).await? {
+        presence.hincrbyex(prefix(&room) + "points", player, 1, TTL_SECONDS).await?;
     }
     Ok(())
 }

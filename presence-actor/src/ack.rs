@@ -37,7 +37,7 @@ impl Ack {
 
 /// An [`Ack`] and how long to wait for it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct AckWithin {
+pub(crate) struct AckPolicy {
     pub(crate) ack: Ack,
     pub(crate) timeout: Duration,
 }

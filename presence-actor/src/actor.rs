@@ -14,27 +14,27 @@ use actix::{Actor, ActorFutureExt as _, AsyncContext, Context, StreamHandler, Wr
 use bytes::Bytes;
 use futures::StreamExt as _;
 use headcount_cluster::codec::CodecError;
-use headcount_cluster::{Class, ClusterEvent, GoneReason, Link, LinkFull, Member, MemberState, Origin};
+use headcount_cluster::{Class, ClusterEvent, GoneReason, Link, LinkSendError, Member, MemberState, Origin};
 use tokio::sync::mpsc;
 use tracing::{debug, error, warn};
 
 use crate::core::peer::readiness::ReadyBy;
 use crate::core::{State, StateEvent};
 use crate::handle::Shared;
-use crate::pubsub::direct::Arrival;
-use crate::told;
+use crate::log;
+use crate::pubsub::direct::DirectEvent;
 
 /// How often expiry is processed. Readers do not depend on it: they hide expired keys immediately.
-pub const TIME_INTERVAL: Duration = Duration::from_millis(50);
+pub const TICK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long an acknowledgement is delayed in the hope of piggybacking on another frame.
 pub const CONFIRMATION_DELAY: Duration = Duration::from_millis(3);
 
 /// Maximum number of cluster events handled in one batch.
-const EVENTS_AT_ONCE: usize = 64;
+const MAX_EVENT_BATCH: usize = 64;
 
 /// A frame below this size typically holds one call or a few operations.
-const SMALL_BYTES: usize = 256;
+const SMALL_FRAME_BYTES: usize = 256;
 
 /// Events that the actor reports to its owner.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,7 +61,7 @@ pub enum PresenceEvent {
 }
 
 /// Polls the core for the next frame to send to a peer.
-type Poll = fn(&mut State, Origin) -> Option<Bytes>;
+type PollFrame = fn(&mut State, Origin) -> Option<Bytes>;
 
 /// The actor that exchanges frames between the core and peers.
 pub struct PresenceActor {
@@ -70,14 +70,14 @@ pub struct PresenceActor {
     node: String,
     links: BTreeMap<Origin, Link>,
     cluster: Option<mpsc::Receiver<ClusterEvent>>,
-    tell: mpsc::UnboundedSender<PresenceEvent>,
+    notify: mpsc::UnboundedSender<PresenceEvent>,
     /// Callback for messages on direct topics.
-    direct: Box<dyn Fn(Arrival)>,
+    on_direct: Box<dyn Fn(DirectEvent)>,
     /// The sender of the last frame. It may be waiting for a reply, so it is served first.
-    last_heard: Option<Origin>,
+    last_sender: Option<Origin>,
     working: bool,
     /// Whether a timer will release the confirmations that are held.
-    releasing: bool,
+    release_scheduled: bool,
 }
 
 impl fmt::Debug for PresenceActor {
@@ -92,76 +92,78 @@ impl PresenceActor {
     pub fn new(
         shared: Arc<Shared>,
         cluster: mpsc::Receiver<ClusterEvent>,
-        tell: mpsc::UnboundedSender<PresenceEvent>,
-        direct: impl Fn(Arrival) + 'static,
+        notify: mpsc::UnboundedSender<PresenceEvent>,
+        on_direct: impl Fn(DirectEvent) + 'static,
     ) -> Self {
         let node = shared.read(|state, _| state.name().to_owned());
-        let direct = Box::new(direct);
+        let on_direct = Box::new(on_direct);
         Self {
             shared,
             node,
             links: BTreeMap::new(),
             cluster: Some(cluster),
-            tell,
-            direct,
-            last_heard: None,
+            notify,
+            on_direct,
+            last_sender: None,
             working: false,
-            releasing: false,
+            release_scheduled: false,
         }
     }
 
-    fn tell(&self, event: PresenceEvent) {
+    fn notify(&self, event: PresenceEvent) {
         // The owner may have stopped already.
-        let _ = self.tell.send(event);
+        let _ = self.notify.send(event);
     }
 
     /// Sends pending frames on every link that has capacity.
-    fn pump(&mut self, context: &mut Context<Self>) {
-        let (mut owed, holds) = self.shared.write(|state, _| (state.owed(), state.holds_confirmations()));
-        if holds && !std::mem::replace(&mut self.releasing, true) {
+    fn flush(&mut self, context: &mut Context<Self>) {
+        let (mut pending_peers, has_held_confirmations) =
+            self.shared.write(|state, _| (state.peers_with_output(), state.has_delayed_acks()));
+        if has_held_confirmations && !std::mem::replace(&mut self.release_scheduled, true) {
             context.run_later(CONFIRMATION_DELAY, |actor, _| {
-                actor.releasing = false;
-                actor.shared.on_topics(State::release_confirmations);
+                actor.release_scheduled = false;
+                actor.shared.write_topics(State::flush_acks);
             });
         }
-        owed.sort_by_key(|origin| Some(*origin) != self.last_heard);
-        for origin in owed {
+        pending_peers.sort_by_key(|origin| Some(*origin) != self.last_sender);
+        for origin in pending_peers {
             let Some(link) = self.links.get(&origin) else { continue };
-            link.shut_line();
+            link.disable_direct_writes();
             // Usually only a few small frames are pending, and one lock acquisition collects them all.
-            if link.is_calm() {
-                let (frames, has_rest) = self.shared.on_topics(|state| (state.poll_few(origin), state.owes(origin)));
-                if !(frames.into_iter().all(|frame| self.send(link, Class::Stream, frame)) && has_rest) {
+            if link.is_below_low_watermark() {
+                let (frames, has_more) =
+                    self.shared.write_topics(|state| (state.poll_direct_write(origin), state.has_output_for(origin)));
+                if !(frames.into_iter().all(|frame| self.send(link, Class::Stream, frame)) && has_more) {
                     continue;
                 }
             }
-            self.pump_class(origin, link, Class::Stream, State::poll_stream);
+            self.flush_class(origin, link, Class::Stream, State::poll_stream);
             // One part at a time, so that small frames are not delayed for long.
-            while link.is_calm() && self.pump_one(origin, link, Class::Stream, State::poll_part) {}
-            self.pump_class(origin, link, Class::Bulk, State::poll_bulk);
-            if self.shared.read(|state, _| state.is_overwhelmed(origin)) {
+            while link.is_below_low_watermark() && self.send_next(origin, link, Class::Stream, State::poll_part) {}
+            self.flush_class(origin, link, Class::Bulk, State::poll_bulk);
+            if self.shared.read(|state, _| state.is_peer_overflowing(origin)) {
                 warn!(node = %self.node, peer = %link.peer().node, "{} is not reading from its link; closing the \
                     link", link.peer().node);
                 link.close("the peer is not reading");
             }
         }
-        self.shared.progressed();
-        self.report();
+        self.shared.notify_progress();
+        self.report_events();
     }
 
-    fn pump_class(&self, origin: Origin, link: &Link, class: Class, poll: Poll) {
-        while link.has_room(class) && self.pump_one(origin, link, class, poll) {}
+    fn flush_class(&self, origin: Origin, link: &Link, class: Class, poll: PollFrame) {
+        while link.has_capacity(class) && self.send_next(origin, link, class, poll) {}
     }
 
     /// Sends the next frame. Returns whether there was one and the link is still usable.
-    fn pump_one(&self, origin: Origin, link: &Link, class: Class, poll: Poll) -> bool {
-        self.shared.write_in_turn(|state, _| poll(state, origin)).is_some_and(|frame| self.send(link, class, frame))
+    fn send_next(&self, origin: Origin, link: &Link, class: Class, poll: PollFrame) -> bool {
+        self.shared.write_fair(|state, _| poll(state, origin)).is_some_and(|frame| self.send(link, class, frame))
     }
 
     fn send(&self, link: &Link, class: Class, frame: Bytes) -> bool {
         match link.try_send(class, frame) {
             Ok(()) => true,
-            Err(LinkFull::Closed(_)) => false,
+            Err(LinkSendError::Closed(_)) => false,
             Err(refused) => {
                 // Capacity was checked and every command limit is below the frame limit, so this is a bug.
                 error!(node = %self.node, peer = %link.peer().node, ?class, "a frame was refused by its link: {refused}");
@@ -172,32 +174,33 @@ impl PresenceActor {
     }
 
     /// Reports the core's pending notices.
-    fn report(&self) {
+    fn report_events(&self) {
         while let Some(event) = self.shared.write(|state, _| state.poll_event()) {
             match event {
-                StateEvent::Ready(by) => self.tell(PresenceEvent::Ready(by)),
-                StateEvent::DeclareGone(origin, reason) => self.tell(PresenceEvent::DeclareGone(origin, reason)),
-                StateEvent::ClockAssumed => self.tell(PresenceEvent::ClockAssumed),
+                StateEvent::Ready(by) => self.notify(PresenceEvent::Ready(by)),
+                StateEvent::DeclareGone(origin, reason) => self.notify(PresenceEvent::DeclareGone(origin, reason)),
+                StateEvent::ClockTrusted => self.notify(PresenceEvent::ClockAssumed),
                 StateEvent::ClockAhead { peer, ahead_ms } => {
                     let peer =
                         self.links.get(&peer).map_or_else(|| peer.to_string(), |link| link.peer().node.to_string());
-                    told::clock_ahead(&self.node, &peer, ahead_ms);
+                    log::clock_ahead(&self.node, &peer, ahead_ms);
                 }
-                event => told::event(&self.node, &event),
+                event => log::event(&self.node, &event),
             }
         }
     }
 
     /// Delivers the messages received on direct topics.
-    fn hand_on(&self) {
-        self.shared.on_topics(State::take_arrivals).into_iter().for_each(&self.direct);
+    fn deliver_direct(&self) {
+        self.shared.write_topics(State::take_arrivals).into_iter().for_each(&self.on_direct);
     }
 
     /// Does a slice of background work and asks for the next.
     fn work(&mut self, context: &mut Context<Self>) {
         // The leftovers of a snapshot load are large, so they are dropped after the lock is released.
-        let (working, _litter) = self.shared.write_in_turn(|state, now| (state.work(now), state.take_litter()));
-        self.hand_on();
+        let (working, _deferred_drop) =
+            self.shared.write_fair(|state, now| (state.work(now), state.take_deferred_drop()));
+        self.deliver_direct();
         self.working = working;
         if self.working {
             // A message to itself would be handled in the same turn, and gossip and links would wait for all slices.
@@ -209,52 +212,52 @@ impl PresenceActor {
 
     /// Schedules the next gossip round one interval from now. Rounds missed during a pause are not made up, because
     /// rounds measure how long peers have had to respond.
-    fn gossip_later(&mut self, context: &mut Context<Self>) {
+    fn schedule_gossip(&mut self, context: &mut Context<Self>) {
         let gossip_interval = self.shared.read(|state, _| state.limits().gossip_interval);
         context.run_later(gossip_interval, |actor, context| {
             actor.shared.write(State::handle_gossip);
             actor.shared.wake();
             actor.start_work(context);
-            actor.gossip_later(context);
+            actor.schedule_gossip(context);
         });
     }
 
     /// Applies a cluster event to the links and reports it to the owner.
-    fn follow(&mut self, event: ClusterEvent, context: &mut Context<Self>) {
+    fn apply_cluster_event(&mut self, event: ClusterEvent, context: &mut Context<Self>) {
         match event {
             ClusterEvent::MemberUp(member) => {
-                self.tell(PresenceEvent::Member { member, state: MemberState::Up, reason: None });
+                self.notify(PresenceEvent::Member { member, state: MemberState::Up, reason: None });
             }
             ClusterEvent::MemberDown(member) => {
-                self.tell(PresenceEvent::Member { member, state: MemberState::Down, reason: None });
+                self.notify(PresenceEvent::Member { member, state: MemberState::Down, reason: None });
             }
             ClusterEvent::MemberGone(member, reason) => {
-                self.unlink(member.origin());
+                self.remove_link(member.origin());
                 self.start_work(context);
-                self.tell(PresenceEvent::Member { member, state: MemberState::Gone, reason: Some(reason) });
+                self.notify(PresenceEvent::Member { member, state: MemberState::Gone, reason: Some(reason) });
             }
             ClusterEvent::LinkUp { peer, link } => {
                 debug!(node = %self.node, peer = %peer.node, "link up");
-                self.shared.lines.lock().insert(peer.origin(), Arc::clone(link.line()));
+                self.shared.direct_writers.lock().insert(peer.origin(), Arc::clone(link.direct_writer()));
                 self.links.insert(peer.origin(), link);
             }
             ClusterEvent::LinkDown { peer, reason, .. } => {
                 debug!(node = %self.node, peer = %peer.node, reason, "link down");
-                self.unlink(peer.origin());
+                self.remove_link(peer.origin());
             }
             ClusterEvent::Reincarnated { old, new } => {
                 warn!(node = %self.node, old = %old.incarnation, new = %new.incarnation, "peers had declared this node \
                     Gone; it is rejoining with a new incarnation and rewriting its ephemeral entries");
                 self.links.clear();
-                self.shared.lines.lock().clear();
+                self.shared.direct_writers.lock().clear();
                 self.start_work(context);
-                self.tell(PresenceEvent::Reincarnated(new));
+                self.notify(PresenceEvent::Reincarnated(new));
             }
-            ClusterEvent::Superseded { by } => self.tell(PresenceEvent::Superseded(by)),
+            ClusterEvent::Superseded { by } => self.notify(PresenceEvent::Superseded(by)),
             // The core has handled these, and the wake-up after every event resumes sending.
             ClusterEvent::LinkWritable { .. }
             | ClusterEvent::Frame { .. }
-            | ClusterEvent::LeftOut(_)
+            | ClusterEvent::Excluded(_)
             | ClusterEvent::SeedsTried { .. }
             | ClusterEvent::ClockCompared
             | ClusterEvent::Refused
@@ -262,27 +265,27 @@ impl PresenceActor {
         }
     }
 
-    fn unlink(&mut self, peer: Origin) {
+    fn remove_link(&mut self, peer: Origin) {
         self.links.remove(&peer);
-        self.shared.lines.lock().remove(&peer);
+        self.shared.direct_writers.lock().remove(&peer);
     }
 
     /// Applies small frames under one lock acquisition: handing the lock over after each costs more than the frame.
-    fn take_frames(&self, from: Origin, frames: &[Bytes]) {
+    fn apply_frames(&self, from: Origin, frames: &[Bytes]) {
         let (mut frames, mut handled) = (frames.iter(), Ok::<_, CodecError>(true));
         while let Ok(true) = handled {
-            handled = self.shared.write_in_turn(|state, now| {
-                state.handle_rest(now)?;
-                while !state.has_rest()
+            handled = self.shared.write_fair(|state, now| {
+                state.handle_backlog(now)?;
+                while !state.has_backlog()
                     && let Some(frame) = frames.next()
                 {
                     state.handle_frame(from, frame, now)?;
-                    state.settle(now);
-                    if state.homed_has_work(now) {
+                    state.drive_atomic(now);
+                    if state.has_atomic_work(now) {
                         break;
                     }
                 }
-                Ok(state.has_rest() || frames.len() > 0)
+                Ok(state.has_backlog() || frames.len() > 0)
             });
         }
         if let Err(garbage) = handled
@@ -311,15 +314,15 @@ impl Actor for PresenceActor {
                 futures::stream::unfold(events, |mut events| async {
                     events.recv().await.map(|event| (event, events))
                 })
-                .ready_chunks(EVENTS_AT_ONCE),
+                .ready_chunks(MAX_EVENT_BATCH),
             );
         }
         context.add_stream(futures::stream::unfold(Arc::clone(&self.shared), |shared| async {
-            shared.woken().await;
+            shared.wait_for_wake().await;
             Some((Woken, shared))
         }));
-        context.run_interval(TIME_INTERVAL, Self::start_work);
-        self.gossip_later(context);
+        context.run_interval(TICK_INTERVAL, Self::start_work);
+        self.schedule_gossip(context);
     }
 }
 
@@ -329,7 +332,7 @@ struct Woken;
 
 impl StreamHandler<Woken> for PresenceActor {
     fn handle(&mut self, _: Woken, context: &mut Self::Context) {
-        self.pump(context);
+        self.flush(context);
     }
 }
 
@@ -343,19 +346,19 @@ impl StreamHandler<Vec<ClusterEvent>> for PresenceActor {
                 {
                     frames.push(payload);
                 }
-                self.take_frames(from, &frames);
-                self.last_heard = Some(from);
+                self.apply_frames(from, &frames);
+                self.last_sender = Some(from);
             } else {
                 self.shared.write(|state, now| state.handle_cluster(&event, now));
-                self.follow(event, context);
+                self.apply_cluster_event(event, context);
             }
         }
-        self.hand_on();
+        self.deliver_direct();
         self.start_work(context);
         self.shared.wake();
     }
 }
 
-fn is_small_frame(event: &ClusterEvent, of: Origin) -> bool {
-    matches!(event, ClusterEvent::Frame { from, payload, .. } if *from == of && payload.len() < SMALL_BYTES)
+fn is_small_frame(event: &ClusterEvent, peer: Origin) -> bool {
+    matches!(event, ClusterEvent::Frame { from, payload, .. } if *from == peer && payload.len() < SMALL_FRAME_BYTES)
 }

@@ -37,7 +37,7 @@ pub trait Arg: Send {
 
     /// Returns the value's bytes, or the decimal digits of an integer.
     fn arg_bytes(&self) -> ArgBytes<'_> {
-        ArgBytes(Repr::Lent(self.bytes()))
+        ArgBytes(Repr::Borrowed(self.bytes()))
     }
 }
 
@@ -47,7 +47,7 @@ pub struct ArgBytes<'a>(Repr<'a>);
 
 #[derive(Clone, Copy)]
 enum Repr<'a> {
-    Lent(&'a [u8]),
+    Borrowed(&'a [u8]),
     Digits { text: [u8; MAX_DIGITS], len: u8 },
 }
 
@@ -69,7 +69,7 @@ impl Deref for ArgBytes<'_> {
 
     fn deref(&self) -> &[u8] {
         match &self.0 {
-            Repr::Lent(bytes) => bytes,
+            Repr::Borrowed(bytes) => bytes,
             Repr::Digits { text, len } => &text[..usize::from(*len)],
         }
     }
@@ -148,7 +148,7 @@ macro_rules! integer {
     ($($type:ty),* $(,)?) => {$(
         impl Arg for $type {
             fn bytes(&self) -> &[u8] {
-                kept(&self.arg_bytes())
+                intern(&self.arg_bytes())
             }
 
             fn arg_bytes(&self) -> ArgBytes<'_> {
@@ -166,9 +166,9 @@ macro_rules! integer {
 integer!(i8, i16, i32, i64, isize, u16, u32, u64, usize);
 
 /// Interns an integer's digits for the life of the process, so that [`Arg::bytes`] can return a reference.
-fn kept(digits: &[u8]) -> &'static [u8] {
-    static KEPT: Mutex<BTreeSet<&[u8]>> = Mutex::new(BTreeSet::new());
-    let mut all = KEPT.lock();
+fn intern(digits: &[u8]) -> &'static [u8] {
+    static INTERNED: Mutex<BTreeSet<&[u8]>> = Mutex::new(BTreeSet::new());
+    let mut all = INTERNED.lock();
     if let Some(known) = all.get(digits) {
         return known;
     }
@@ -178,7 +178,7 @@ fn kept(digits: &[u8]) -> &'static [u8] {
 }
 
 /// Calls `take` with the bytes of all `values`, in order.
-pub(crate) fn with_all<'a, R>(values: impl Iterator<Item = ArgBytes<'a>>, take: impl FnOnce(&[&[u8]]) -> R) -> R {
+pub(crate) fn with_slices<'a, R>(values: impl Iterator<Item = ArgBytes<'a>>, take: impl FnOnce(&[&[u8]]) -> R) -> R {
     let values: Vec<ArgBytes<'a>> = values.collect();
     let slices: Vec<&[u8]> = values.iter().map(Deref::deref).collect();
     take(&slices)
@@ -186,25 +186,25 @@ pub(crate) fn with_all<'a, R>(values: impl Iterator<Item = ArgBytes<'a>>, take: 
 
 impl<T: Arg, const N: usize> Args for [T; N] {
     fn with<R>(&self, take: impl FnOnce(&[&[u8]]) -> R) -> R {
-        with_all(self.iter().map(Arg::arg_bytes), take)
+        with_slices(self.iter().map(Arg::arg_bytes), take)
     }
 }
 
 impl<T: Arg + Sync> Args for &[T] {
     fn with<R>(&self, take: impl FnOnce(&[&[u8]]) -> R) -> R {
-        with_all(self.iter().map(Arg::arg_bytes), take)
+        with_slices(self.iter().map(Arg::arg_bytes), take)
     }
 }
 
 impl<T: Arg> Args for Vec<T> {
     fn with<R>(&self, take: impl FnOnce(&[&[u8]]) -> R) -> R {
-        with_all(self.iter().map(Arg::arg_bytes), take)
+        with_slices(self.iter().map(Arg::arg_bytes), take)
     }
 }
 
 impl<T: Arg + Sync> Args for &Vec<T> {
     fn with<R>(&self, take: impl FnOnce(&[&[u8]]) -> R) -> R {
-        with_all(self.iter().map(Arg::arg_bytes), take)
+        with_slices(self.iter().map(Arg::arg_bytes), take)
     }
 }
 

@@ -19,14 +19,14 @@ use crate::raw::Raw;
 
 /// Owned, immutable bytes.
 #[derive(Clone)]
-pub struct Blob(Held);
+pub struct Blob(BlobRepr);
 
 #[derive(Clone)]
-enum Held {
-    Short(Length, [u8; Blob::INLINE]),
+enum BlobRepr {
+    Inline(Length, [u8; Blob::INLINE]),
     /// A thin pointer, because a fat one would enlarge every blob. The length is stored just before the bytes, so a
     /// lookup incurs one cache miss.
-    Long(ThinArc<(), u8>),
+    Heap(ThinArc<(), u8>),
 }
 
 type Thin = triomphe::HeaderSliceWithLengthProtected<(), u8>;
@@ -56,24 +56,24 @@ impl Blob {
     /// Replaces the contents, in place if both are inline, or if the length is the same and no clone shares them.
     pub(crate) fn assign(&mut self, bytes: &[u8]) {
         match (&mut self.0, LENGTHS.get(bytes.len())) {
-            (Held::Short(length, place), Some(new)) => {
-                place[..bytes.len()].copy_from_slice(bytes);
+            (BlobRepr::Inline(length, buffer), Some(new)) => {
+                buffer[..bytes.len()].copy_from_slice(bytes);
                 *length = *new;
             }
-            (Held::Long(held), None) if held.slice.len() == bytes.len() => {
+            (BlobRepr::Heap(arc), None) if arc.slice.len() == bytes.len() => {
                 let rewrite =
-                    |held: &mut _| Arc::get_mut(held).map(|it: &mut Thin| it.slice_mut().copy_from_slice(bytes));
-                if held.with_arc_mut(rewrite).is_none() {
+                    |arc: &mut _| Arc::get_mut(arc).map(|it: &mut Thin| it.slice_mut().copy_from_slice(bytes));
+                if arc.with_arc_mut(rewrite).is_none() {
                     *self = bytes.into();
                 }
             }
-            (Held::Short(..) | Held::Long(_), _) => *self = bytes.into(),
+            (BlobRepr::Inline(..) | BlobRepr::Heap(_), _) => *self = bytes.into(),
         }
     }
 
     /// Equivalent to slice `==`, but avoids a function call for 4 to 16 bytes, the usual length of names.
     #[inline]
-    pub(crate) fn is(&self, bytes: &[u8]) -> bool {
+    pub(crate) fn equals(&self, bytes: &[u8]) -> bool {
         fn ends<const N: usize>(bytes: &[u8]) -> Option<([u8; N], [u8; N])> {
             (bytes.len() <= 2 * N).then_some((*bytes.first_chunk()?, *bytes.last_chunk()?))
         }
@@ -106,18 +106,18 @@ impl From<&[u8]> for Blob {
     fn from(bytes: &[u8]) -> Self {
         Self(match LENGTHS.get(bytes.len()) {
             Some(length) => {
-                let mut place = [0; Self::INLINE];
-                place[..bytes.len()].copy_from_slice(bytes);
-                Held::Short(*length, place)
+                let mut buffer = [0; Self::INLINE];
+                buffer[..bytes.len()].copy_from_slice(bytes);
+                BlobRepr::Inline(*length, buffer)
             }
-            None => Held::Long(ThinArc::from_header_and_slice((), bytes)),
+            None => BlobRepr::Heap(ThinArc::from_header_and_slice((), bytes)),
         })
     }
 }
 
 impl Default for Blob {
     fn default() -> Self {
-        Self(Held::Short(Length::L0, [0; Self::INLINE]))
+        Self(BlobRepr::Inline(Length::L0, [0; Self::INLINE]))
     }
 }
 
@@ -126,8 +126,8 @@ impl Deref for Blob {
     #[inline]
     fn deref(&self) -> &[u8] {
         match &self.0 {
-            Held::Short(length, place) => &place[..*length as usize],
-            Held::Long(bytes) => &bytes.slice,
+            BlobRepr::Inline(length, buffer) => &buffer[..*length as usize],
+            BlobRepr::Heap(bytes) => &bytes.slice,
         }
     }
 }
@@ -198,14 +198,14 @@ mod tests {
                 let mut assigned = blob.clone();
                 assigned.assign(other);
                 assert_eq!((&*assigned, &*blob), (&other[..], &bytes[..]));
-                assert_eq!(blob.is(other), bytes == other);
+                assert_eq!(blob.equals(other), bytes == other);
             }
         }
         for differing in 0..39 {
             for bytes in &all[differing + 1..] {
                 let mut other = bytes.clone();
                 other[differing] ^= 1;
-                assert!(!Blob::from(&bytes[..]).is(&other), "{bytes:?} at {differing}");
+                assert!(!Blob::from(&bytes[..]).equals(&other), "{bytes:?} at {differing}");
             }
         }
         for (a, b) in all.iter().zip(all.iter().rev()) {

@@ -16,7 +16,7 @@ impl Limits {
     /// # Errors
     /// [`Error::TooLarge`].
     pub fn check_key(&self, key: &[u8]) -> Result<()> {
-        at_most("key", key.len(), self.max_key_bytes, "max_key_bytes")
+        check_size("key", key.len(), self.max_key_bytes, "max_key_bytes")
     }
 
     /// Checks a member, field or value.
@@ -24,15 +24,15 @@ impl Limits {
     /// # Errors
     /// [`Error::TooLarge`].
     pub fn check_value(&self, value: &[u8]) -> Result<()> {
-        at_most("value", value.len(), self.max_value_bytes, "max_value_bytes")
+        check_size("value", value.len(), self.max_value_bytes, "max_value_bytes")
     }
 
     /// Checks the field of a counter.
     ///
     /// # Errors
     /// [`Error::TooLarge`].
-    pub fn check_counted_field(&self, field: &[u8]) -> Result<()> {
-        at_most("counter's field", field.len(), MAX_COUNTED_FIELD_BYTES, "MAX_COUNTED_FIELD_BYTES")
+    pub fn check_counter_field(&self, field: &[u8]) -> Result<()> {
+        check_size("counter's field", field.len(), MAX_COUNTED_FIELD_BYTES, "MAX_COUNTED_FIELD_BYTES")
     }
 
     /// Checks the values of a variadic command. An empty list is an arity error.
@@ -52,7 +52,7 @@ impl Limits {
             self.check_value(value)?;
             bytes += value.len();
         }
-        at_most("command", bytes, self.max_command_bytes, "max_command_bytes")
+        check_size("command", bytes, self.max_command_bytes, "max_command_bytes")
     }
 
     /// Checks a topic or pattern of a user.
@@ -69,7 +69,7 @@ impl Limits {
     /// # Errors
     /// [`Error::TooLarge`].
     pub fn check_topic_bytes(&self, topic: &[u8]) -> Result<()> {
-        at_most("topic", topic.len(), self.max_topic_bytes, "max_topic_bytes")
+        check_size("topic", topic.len(), self.max_topic_bytes, "max_topic_bytes")
     }
 
     /// Checks a message.
@@ -77,15 +77,15 @@ impl Limits {
     /// # Errors
     /// [`Error::TooLarge`].
     pub fn check_message(&self, message: &[u8]) -> Result<()> {
-        at_most("message", message.len(), self.max_message_bytes, "max_message_bytes")
+        check_size("message", message.len(), self.max_message_bytes, "max_message_bytes")
     }
 
     /// Checks that another subscription is allowed when `existing` already exist.
     ///
     /// # Errors
     /// [`Error::TooMany`].
-    pub fn check_subscriptions(&self, present: usize) -> Result<()> {
-        let (count, limit) = (present + 1, self.max_subscriptions);
+    pub fn check_subscriptions(&self, existing: usize) -> Result<()> {
+        let (count, limit) = (existing + 1, self.max_subscriptions);
         if count > limit {
             return Err(Error::TooMany { what: "subscriptions", count, limit, name: "max_subscriptions" });
         }
@@ -96,8 +96,8 @@ impl Limits {
     ///
     /// # Errors
     /// [`Error::TooMany`].
-    pub fn check_blocked_pops(&self, present: usize) -> Result<()> {
-        let (count, limit) = (present + 1, self.max_blocked_pops);
+    pub fn check_blocked_pops(&self, existing: usize) -> Result<()> {
+        let (count, limit) = (existing + 1, self.max_blocked_pops);
         if count > limit {
             return Err(Error::TooMany { what: "blocked pops", count, limit, name: "max_blocked_pops" });
         }
@@ -105,7 +105,7 @@ impl Limits {
     }
 }
 
-fn at_most(what: &'static str, bytes: usize, limit: usize, name: &'static str) -> Result<()> {
+fn check_size(what: &'static str, bytes: usize, limit: usize, name: &'static str) -> Result<()> {
     if bytes > limit { Err(Error::TooLarge { what, bytes, limit, name }) } else { Ok(()) }
 }
 
@@ -115,14 +115,14 @@ fn at_most(what: &'static str, bytes: usize, limit: usize, name: &'static str) -
 /// [`Error::InvalidExpiry`] if it is in the past or beyond the clock's range.
 pub fn deadline(command: &'static str, seconds: i64, now: WallMs) -> Result<WallMs> {
     let span_ms = u64::try_from(seconds).map_or(u64::MAX, |seconds| seconds.saturating_mul(1000));
-    moment(command, now.0.saturating_add(span_ms))
+    deadline_at(command, now.0.saturating_add(span_ms))
 }
 
 /// An absolute deadline, from Unix time in milliseconds.
 ///
 /// # Errors
 /// [`Error::InvalidExpiry`] if it is beyond the clock's range.
-pub fn moment(command: &'static str, at_ms: u64) -> Result<WallMs> {
+pub fn deadline_at(command: &'static str, at_ms: u64) -> Result<WallMs> {
     // A timestamp holds 48 bits of milliseconds, about 8,900 years.
     if at_ms < 1 << 48 { Ok(WallMs(at_ms)) } else { Err(Error::InvalidExpiry { command }) }
 }
@@ -143,6 +143,6 @@ pub fn expiry(command: &'static str, seconds: i64, now: WallMs) -> Result<Option
 ///
 /// # Errors
 /// As [`deadline`].
-pub fn life(command: &'static str, seconds: i64, now: WallMs) -> Result<WallMs> {
+pub fn positive_deadline(command: &'static str, seconds: i64, now: WallMs) -> Result<WallMs> {
     if seconds <= 0 { Err(Error::InvalidExpiry { command }) } else { deadline(command, seconds, now) }
 }

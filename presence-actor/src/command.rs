@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::api::Presence;
 use crate::error::{Error, Result};
-use crate::integer::integer;
+use crate::integer::parse_integer;
 use crate::reply::Reply;
 
 /// A parsed command.
@@ -58,72 +58,74 @@ impl Command {
     ///
     /// # Errors
     /// [`Error::UnknownCommand`], [`Error::WrongArity`], [`Error::NotAnInteger`], [`Error::Syntax`].
-    pub fn parse(words: &[Bytes]) -> Result<Self> {
-        let Some((name, args)) = words.split_first() else {
+    pub fn parse(tokens: &[Bytes]) -> Result<Self> {
+        let Some((name, args)) = tokens.split_first() else {
             return Err(Error::Syntax);
         };
         let name = String::from_utf8_lossy(name).to_ascii_lowercase();
-        let one = |i: usize| args[i].clone();
+        let arg = |i: usize| args[i].clone();
         let rest = |from: usize| args[from..].to_vec();
-        let number = |i: usize| integer(&args[i]);
+        let number = |i: usize| parse_integer(&args[i]);
         let command = match (name.as_str(), args.len()) {
-            ("publish", 2) => Self::Publish { topic: one(0), message: one(1) },
+            ("publish", 2) => Self::Publish { topic: arg(0), message: arg(1) },
             ("channels", 0) => Self::Channels { pattern: None },
-            ("channels", 1) => Self::Channels { pattern: Some(text(&args[0])?) },
-            ("pubsub", 1 | 2) if is(&args[0], "channels") => {
-                Self::Channels { pattern: args.get(1).map(text).transpose()? }
+            ("channels", 1) => Self::Channels { pattern: Some(parse_text(&args[0])?) },
+            ("pubsub", 1 | 2) if is_keyword(&args[0], "channels") => {
+                Self::Channels { pattern: args.get(1).map(parse_text).transpose()? }
             }
             ("exists", 1..) => Self::Exists { keys: rest(0) },
-            ("set", 2) => Self::Set { key: one(0), value: one(1), seconds: None, nx: false },
-            ("set", 4) if is(&args[2], "ex") => {
-                Self::Set { key: one(0), value: one(1), seconds: Some(number(3)?), nx: false }
+            ("set", 2) => Self::Set { key: arg(0), value: arg(1), seconds: None, nx: false },
+            ("set", 4) if is_keyword(&args[2], "ex") => {
+                Self::Set { key: arg(0), value: arg(1), seconds: Some(number(3)?), nx: false }
             }
-            ("set", 3) if is(&args[2], "nx") => Self::Set { key: one(0), value: one(1), seconds: None, nx: true },
-            ("set", 5) if is(&args[2], "nx") && is(&args[3], "ex") => {
-                Self::Set { key: one(0), value: one(1), seconds: Some(number(4)?), nx: true }
+            ("set", 3) if is_keyword(&args[2], "nx") => {
+                Self::Set { key: arg(0), value: arg(1), seconds: None, nx: true }
             }
-            ("set", 5) if is(&args[2], "ex") && is(&args[4], "nx") => {
-                Self::Set { key: one(0), value: one(1), seconds: Some(number(3)?), nx: true }
+            ("set", 5) if is_keyword(&args[2], "nx") && is_keyword(&args[3], "ex") => {
+                Self::Set { key: arg(0), value: arg(1), seconds: Some(number(4)?), nx: true }
+            }
+            ("set", 5) if is_keyword(&args[2], "ex") && is_keyword(&args[4], "nx") => {
+                Self::Set { key: arg(0), value: arg(1), seconds: Some(number(3)?), nx: true }
             }
             ("set", 3..) => return Err(Error::Syntax),
-            ("setnx", 2) => Self::Setnx { key: one(0), value: one(1) },
-            ("getset", 2) => Self::Getset { key: one(0), value: one(1) },
-            ("rpush", 2..) => Self::Rpush { key: one(0), values: rest(1) },
-            ("lpush", 2..) => Self::Lpush { key: one(0), values: rest(1) },
-            ("rpop", 1) => Self::Rpop { key: one(0) },
-            ("lpop", 1) => Self::Lpop { key: one(0) },
+            ("setnx", 2) => Self::Setnx { key: arg(0), value: arg(1) },
+            ("getset", 2) => Self::Getset { key: arg(0), value: arg(1) },
+            ("rpush", 2..) => Self::Rpush { key: arg(0), values: rest(1) },
+            ("lpush", 2..) => Self::Lpush { key: arg(0), values: rest(1) },
+            ("rpop", 1) => Self::Rpop { key: arg(0) },
+            ("lpop", 1) => Self::Lpop { key: arg(0) },
             ("brpop", 2..) => Self::Brpop { keys: all_but_last(args), timeout: timeout(args)? },
             ("blpop", 2..) => Self::Blpop { keys: all_but_last(args), timeout: timeout(args)? },
-            ("llen", 1) => Self::Llen { key: one(0) },
-            ("lrange", 3) => Self::Lrange { key: one(0), start: number(1)?, stop: number(2)? },
+            ("llen", 1) => Self::Llen { key: arg(0) },
+            ("lrange", 3) => Self::Lrange { key: arg(0), start: number(1)?, stop: number(2)? },
             // Redis's order on the wire; only the Rust method follows Colyseus.
-            ("setex", 3) => Self::Set { key: one(0), value: one(2), seconds: Some(number(1)?), nx: false },
-            ("expire", 2) => Self::Expire { key: one(0), seconds: number(1)? },
-            ("persist", 1) => Self::Persist { key: one(0) },
-            ("ttl", 1) => Self::Ttl { key: one(0) },
-            ("get", 1) => Self::Get { key: one(0) },
+            ("setex", 3) => Self::Set { key: arg(0), value: arg(2), seconds: Some(number(1)?), nx: false },
+            ("expire", 2) => Self::Expire { key: arg(0), seconds: number(1)? },
+            ("persist", 1) => Self::Persist { key: arg(0) },
+            ("ttl", 1) => Self::Ttl { key: arg(0) },
+            ("get", 1) => Self::Get { key: arg(0) },
             ("del", 1..) => Self::Del { keys: rest(0) },
-            ("sadd", 2..) => Self::Sadd { key: one(0), members: rest(1) },
-            ("smembers", 1) => Self::Smembers { key: one(0) },
-            ("sismember", 2) => Self::Sismember { key: one(0), member: one(1) },
-            ("srem", 2..) => Self::Srem { key: one(0), members: rest(1) },
-            ("scard", 1) => Self::Scard { key: one(0) },
+            ("sadd", 2..) => Self::Sadd { key: arg(0), members: rest(1) },
+            ("smembers", 1) => Self::Smembers { key: arg(0) },
+            ("sismember", 2) => Self::Sismember { key: arg(0), member: arg(1) },
+            ("srem", 2..) => Self::Srem { key: arg(0), members: rest(1) },
+            ("scard", 1) => Self::Scard { key: arg(0) },
             ("sinter", 1..) => Self::Sinter { keys: rest(0) },
             ("hset", 3..) if args.len() % 2 == 1 => Self::Hset {
-                key: one(0),
+                key: arg(0),
                 pairs: args[1..].chunks_exact(2).map(|p| (p[0].clone(), p[1].clone())).collect(),
             },
-            ("hincrby", 3) => Self::Hincrby { key: one(0), field: one(1), by: number(2)? },
-            ("hincrbyex", 4) => Self::Hincrbyex { key: one(0), field: one(1), by: number(2)?, seconds: number(3)? },
-            ("hget", 2) => Self::Hget { key: one(0), field: one(1) },
-            ("hgetall", 1) => Self::Hgetall { key: one(0) },
-            ("hexists", 2) => Self::Hexists { key: one(0), field: one(1) },
-            ("hdel", 2..) => Self::Hdel { key: one(0), fields: rest(1) },
-            ("hlen", 1) => Self::Hlen { key: one(0) },
-            ("incr", 1) => Self::Incrby { key: one(0), by: 1 },
-            ("decr", 1) => Self::Incrby { key: one(0), by: -1 },
-            ("incrby", 2) => Self::Incrby { key: one(0), by: number(1)? },
-            ("decrby", 2) => Self::Incrby { key: one(0), by: number(1)?.checked_neg().ok_or(Error::Overflow)? },
+            ("hincrby", 3) => Self::Hincrby { key: arg(0), field: arg(1), by: number(2)? },
+            ("hincrbyex", 4) => Self::Hincrbyex { key: arg(0), field: arg(1), by: number(2)?, seconds: number(3)? },
+            ("hget", 2) => Self::Hget { key: arg(0), field: arg(1) },
+            ("hgetall", 1) => Self::Hgetall { key: arg(0) },
+            ("hexists", 2) => Self::Hexists { key: arg(0), field: arg(1) },
+            ("hdel", 2..) => Self::Hdel { key: arg(0), fields: rest(1) },
+            ("hlen", 1) => Self::Hlen { key: arg(0) },
+            ("incr", 1) => Self::Incrby { key: arg(0), by: 1 },
+            ("decr", 1) => Self::Incrby { key: arg(0), by: -1 },
+            ("incrby", 2) => Self::Incrby { key: arg(0), by: number(1)? },
+            ("decrby", 2) => Self::Incrby { key: arg(0), by: number(1)?.checked_neg().ok_or(Error::Overflow)? },
             (name, _) if NAMES.contains(&name) => return Err(Error::WrongArity { command: name.to_owned() }),
             (name, _) => return Err(Error::UnknownCommand { command: name.chars().take(64).collect() }),
         };
@@ -136,49 +138,49 @@ impl Command {
     /// Those of the [`Presence`] method.
     pub async fn execute(self, presence: &impl Presence) -> Result<Reply> {
         Ok(match self {
-            Self::Publish { topic, message } => count(presence.publish(topic, message).await?),
+            Self::Publish { topic, message } => count_reply(presence.publish(topic, message).await?),
             Self::Channels { pattern } => Reply::Array(presence.channels(pattern.as_deref()).await?.into()),
-            Self::Exists { keys } => count(presence.exists(keys).await?),
-            Self::Set { key, value, seconds: None, nx: false } => done(presence.set(key, value).await?),
+            Self::Exists { keys } => count_reply(presence.exists(keys).await?),
+            Self::Set { key, value, seconds: None, nx: false } => ok_reply(presence.set(key, value).await?),
             Self::Set { key, value, seconds: Some(seconds), nx: false } => {
-                done(presence.setex(key, value, seconds).await?)
+                ok_reply(presence.setex(key, value, seconds).await?)
             }
             Self::Set { key, value, seconds: None, nx: true } => ok_or_nil(presence.set_nx(key, value).await?),
             Self::Set { key, value, seconds: Some(seconds), nx: true } => {
                 ok_or_nil(presence.set_nx_ex(key, value, seconds).await?)
             }
-            Self::Expire { key, seconds } => yes_no(presence.expire(key, seconds).await?),
-            Self::Persist { key } => yes_no(presence.persist(key).await?),
+            Self::Expire { key, seconds } => bool_reply(presence.expire(key, seconds).await?),
+            Self::Persist { key } => bool_reply(presence.persist(key).await?),
             Self::Ttl { key } => Reply::Integer(presence.ttl(key).await?.as_seconds()),
-            Self::Get { key } => maybe(presence.get(key).await?),
-            Self::Del { keys } => count(presence.del(keys).await?),
-            Self::Sadd { key, members } => count(presence.sadd(key, members).await?),
+            Self::Get { key } => bulk_or_nil(presence.get(key).await?),
+            Self::Del { keys } => count_reply(presence.del(keys).await?),
+            Self::Sadd { key, members } => count_reply(presence.sadd(key, members).await?),
             Self::Smembers { key } => Reply::Array(presence.smembers(key).await?),
-            Self::Sismember { key, member } => yes_no(presence.sismember(key, member).await?),
-            Self::Srem { key, members } => count(presence.srem(key, members).await?),
-            Self::Scard { key } => count(presence.scard(key).await?),
+            Self::Sismember { key, member } => bool_reply(presence.sismember(key, member).await?),
+            Self::Srem { key, members } => count_reply(presence.srem(key, members).await?),
+            Self::Scard { key } => count_reply(presence.scard(key).await?),
             Self::Sinter { keys } => Reply::Array(presence.sinter(keys).await?.into()),
-            Self::Hset { key, pairs } => count(presence.hset_multiple(key, &pairs).await?),
+            Self::Hset { key, pairs } => count_reply(presence.hset_multiple(key, &pairs).await?),
             Self::Hincrby { key, field, by } => Reply::Integer(presence.hincrby(key, field, by).await?),
             Self::Hincrbyex { key, field, by, seconds } => {
                 Reply::Integer(presence.hincrbyex(key, field, by, seconds).await?)
             }
-            Self::Hget { key, field } => maybe(presence.hget(key, field).await?),
+            Self::Hget { key, field } => bulk_or_nil(presence.hget(key, field).await?),
             Self::Hgetall { key } => Reply::Map(presence.hgetall(key).await?),
-            Self::Hexists { key, field } => yes_no(presence.hexists(key, field).await?),
-            Self::Hdel { key, fields } => count(presence.hdel(key, fields).await?),
-            Self::Hlen { key } => count(presence.hlen(key).await?),
+            Self::Hexists { key, field } => bool_reply(presence.hexists(key, field).await?),
+            Self::Hdel { key, fields } => count_reply(presence.hdel(key, fields).await?),
+            Self::Hlen { key } => count_reply(presence.hlen(key).await?),
             Self::Incrby { key, by } => Reply::Integer(presence.incrby(key, by).await?),
-            Self::Rpush { key, values } => count(presence.rpush(key, values).await?),
-            Self::Lpush { key, values } => count(presence.lpush(key, values).await?),
-            Self::Rpop { key } => maybe(presence.rpop(key).await?),
-            Self::Lpop { key } => maybe(presence.lpop(key).await?),
-            Self::Brpop { keys, timeout } => popped(presence.brpop(keys, timeout).await?),
-            Self::Blpop { keys, timeout } => popped(presence.blpop(keys, timeout).await?),
-            Self::Llen { key } => count(presence.llen(key).await?),
+            Self::Rpush { key, values } => count_reply(presence.rpush(key, values).await?),
+            Self::Lpush { key, values } => count_reply(presence.lpush(key, values).await?),
+            Self::Rpop { key } => bulk_or_nil(presence.rpop(key).await?),
+            Self::Lpop { key } => bulk_or_nil(presence.lpop(key).await?),
+            Self::Brpop { keys, timeout } => pop_reply(presence.brpop(keys, timeout).await?),
+            Self::Blpop { keys, timeout } => pop_reply(presence.blpop(keys, timeout).await?),
+            Self::Llen { key } => count_reply(presence.llen(key).await?),
             Self::Lrange { key, start, stop } => Reply::Array(presence.lrange(key, start, stop).await?.into()),
-            Self::Setnx { key, value } => yes_no(presence.set_nx(key, value).await?),
-            Self::Getset { key, value } => maybe(presence.getset(key, value).await?),
+            Self::Setnx { key, value } => bool_reply(presence.set_nx(key, value).await?),
+            Self::Getset { key, value } => bulk_or_nil(presence.getset(key, value).await?),
         })
     }
 }
@@ -240,15 +242,15 @@ fn all_but_last(args: &[Bytes]) -> Vec<Bytes> {
     args.split_last().map(|(_, keys)| keys.to_vec()).unwrap_or_default()
 }
 
-fn is(word: &Bytes, name: &str) -> bool {
-    word.eq_ignore_ascii_case(name.as_bytes())
+fn is_keyword(arg: &Bytes, name: &str) -> bool {
+    arg.eq_ignore_ascii_case(name.as_bytes())
 }
 
-fn text(bytes: &Bytes) -> Result<String> {
+fn parse_text(bytes: &Bytes) -> Result<String> {
     String::from_utf8(bytes.to_vec()).map_err(|_| Error::Syntax)
 }
 
-fn done((): ()) -> Reply {
+fn ok_reply((): ()) -> Reply {
     Reply::Ok
 }
 
@@ -256,19 +258,19 @@ fn ok_or_nil(done: bool) -> Reply {
     if done { Reply::Ok } else { Reply::Nil }
 }
 
-fn count(n: usize) -> Reply {
+fn count_reply(n: usize) -> Reply {
     Reply::Integer(n as i64)
 }
 
-fn yes_no(yes: bool) -> Reply {
-    Reply::Integer(i64::from(yes))
+fn bool_reply(flag: bool) -> Reply {
+    Reply::Integer(i64::from(flag))
 }
 
-fn popped(popped: Option<(Bytes, Bytes)>) -> Reply {
+fn pop_reply(popped: Option<(Bytes, Bytes)>) -> Reply {
     popped.map_or(Reply::Nil, |(key, value)| Reply::Array(vec![key, value].into()))
 }
 
-fn maybe(value: Option<Bytes>) -> Reply {
+fn bulk_or_nil(value: Option<Bytes>) -> Reply {
     value.map_or(Reply::Nil, Reply::Bulk)
 }
 
@@ -276,20 +278,23 @@ fn maybe(value: Option<Bytes>) -> Reply {
 mod tests {
     use super::*;
 
-    fn words(line: &str) -> Vec<Bytes> {
+    fn split_args(line: &str) -> Vec<Bytes> {
         line.split(' ').map(|w| Bytes::copy_from_slice(w.as_bytes())).collect()
     }
 
     #[test]
     fn wrong_arity_is_distinguished_from_an_unknown_command() {
-        assert_eq!(Command::parse(&words("SADD lobby")), Err(Error::WrongArity { command: "sadd".into() }));
-        assert_eq!(Command::parse(&words("SADDLE lobby")), Err(Error::UnknownCommand { command: "saddle".into() }));
+        assert_eq!(Command::parse(&split_args("SADD lobby")), Err(Error::WrongArity { command: "sadd".into() }));
+        assert_eq!(
+            Command::parse(&split_args("SADDLE lobby")),
+            Err(Error::UnknownCommand { command: "saddle".into() })
+        );
     }
 
     #[test]
     fn every_listed_name_is_a_known_command() {
         for name in NAMES {
-            let parsed = Command::parse(&words(name));
+            let parsed = Command::parse(&split_args(name));
             assert!(matches!(parsed, Ok(_) | Err(Error::WrongArity { .. })), "{name}: {parsed:?}");
         }
     }
@@ -297,21 +302,21 @@ mod tests {
     #[test]
     fn a_timeout_is_in_seconds_and_may_have_a_fraction() {
         for (text, ms) in [("0", 0), ("1", 1000), ("0.25", 250), ("0.0000001", 1), ("-0", 0)] {
-            let parsed = Command::parse(&words(&format!("BRPOP q r {text}")));
+            let parsed = Command::parse(&split_args(&format!("BRPOP q r {text}")));
             let keys = vec!["q".into(), "r".into()];
             assert_eq!(parsed, Ok(Command::Brpop { keys, timeout: Duration::from_millis(ms) }), "{text}");
         }
         for text in ["-1", "x", "nan", "inf", "1e300", ""] {
-            assert_eq!(Command::parse(&words(&format!("BLPOP q {text}"))), Err(Error::BadTimeout), "{text}");
+            assert_eq!(Command::parse(&split_args(&format!("BLPOP q {text}"))), Err(Error::BadTimeout), "{text}");
         }
     }
 
     #[test]
     fn set_takes_redis_s_options_in_either_order() {
         let locked = |seconds| Ok(Command::Set { key: "k".into(), value: "v".into(), seconds, nx: true });
-        assert_eq!(Command::parse(&words("SET k v NX")), locked(None));
-        assert_eq!(Command::parse(&words("set k v nx ex 5")), locked(Some(5)));
-        assert_eq!(Command::parse(&words("SET k v EX 5 NX")), locked(Some(5)));
-        assert_eq!(Command::parse(&words("SET k v XX")), Err(Error::Syntax));
+        assert_eq!(Command::parse(&split_args("SET k v NX")), locked(None));
+        assert_eq!(Command::parse(&split_args("set k v nx ex 5")), locked(Some(5)));
+        assert_eq!(Command::parse(&split_args("SET k v EX 5 NX")), locked(Some(5)));
+        assert_eq!(Command::parse(&split_args("SET k v XX")), Err(Error::Syntax));
     }
 }

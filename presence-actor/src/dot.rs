@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 /// An origin's index in this node's origin table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct OriginIx(
-    /// The index plus one. It is never zero, which leaves a niche for enum layouts ([`crate::few`]).
+    /// The index plus one. It is never zero, which leaves a niche for enum layouts ([`crate::inline_vec`]).
     NonZeroU32,
 );
 
@@ -56,7 +56,7 @@ pub(crate) struct Tag {
 
 impl Tag {
     /// Whether it is a later write than `known`, of the same origin for the same owner.
-    pub(crate) fn succeeds(&self, known: &Self) -> bool {
+    pub(crate) fn supersedes(&self, known: &Self) -> bool {
         self.origin == known.origin && self.owner == known.owner && self.seq > known.seq
     }
 }

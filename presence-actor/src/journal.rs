@@ -12,16 +12,16 @@ use headcount_cluster::{Origin, codec};
 use serde::{Deserialize, Serialize};
 
 use crate::raw::Raw;
-use crate::wire::Known;
+use crate::wire::KnownVersions;
 
 /// Bytes after which a page is closed, so that no write waits for a large buffer to grow.
 const PAGE_BYTES: usize = 60 * 1024;
 
-/// [`Record::Op`] as it is encoded.
-const OP: u8 = 0;
+/// [`JournalRecord::Op`] as it is encoded.
+const OP_TAG: u8 = 0;
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Record<'a> {
+pub(crate) enum JournalRecord<'a> {
     /// The next operation of the current stream; its encoding follows.
     Op,
     /// The operations that follow are of this origin, from this number on.
@@ -29,16 +29,16 @@ pub(crate) enum Record<'a> {
     /// A chunk of a snapshot.
     Chunk(#[serde(borrow)] Raw<'a>),
     /// The preceding chunks form a complete snapshot, which covers this version vector.
-    Snapshot(Known),
+    Snapshot(KnownVersions),
     /// The node writes under this origin from here on.
-    Began(Origin),
+    OwnOrigin(Origin),
     Gone(Origin),
-    Forgot(Origin),
+    Forgotten(Origin),
     /// A peer, which may have more of this node's writes than the file.
-    Met(Origin),
+    Peer(Origin),
 }
 
-impl Record<'_> {
+impl JournalRecord<'_> {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
         codec::append(self, &mut bytes);
@@ -51,7 +51,7 @@ impl Record<'_> {
 pub struct Journal {
     closed: Vec<Page>,
     open: Vec<u8>,
-    /// The next operation of the current stream, which needs no new [`Record::Stream`].
+    /// The next operation of the current stream, which needs no new [`JournalRecord::Stream`].
     next: Option<(Origin, u64)>,
     has_gap: bool,
 }
@@ -71,22 +71,22 @@ impl Journal {
             self.open.reserve(PAGE_BYTES.next_power_of_two());
         }
         if self.next.replace((origin, seq + 1)) != Some((origin, seq)) {
-            self.add(&Record::Stream(origin, seq));
+            self.add(&JournalRecord::Stream(origin, seq));
         }
-        self.open.push(OP);
+        self.open.push(OP_TAG);
         let start = self.open.len();
         encode(&mut self.open);
         &self.open[start..]
     }
 
-    pub(crate) fn add(&mut self, record: &Record<'_>) {
+    pub(crate) fn add(&mut self, record: &JournalRecord<'_>) {
         codec::append(record, &mut self.open);
     }
 
-    pub(crate) fn add_snapshot(&mut self, chunks: impl Iterator<Item = Bytes>, covered: Known) {
+    pub(crate) fn add_snapshot(&mut self, chunks: impl Iterator<Item = Bytes>, covered: KnownVersions) {
         self.close_page();
         self.closed.extend(chunks.map(Page::Chunk));
-        self.add(&Record::Snapshot(covered));
+        self.add(&JournalRecord::Snapshot(covered));
     }
 
     fn close_page(&mut self) {
@@ -94,12 +94,12 @@ impl Journal {
     }
 
     /// Drops all records when they take more than `max_bytes`.
-    pub(crate) fn cap(&mut self, most: usize) {
+    pub(crate) fn enforce_limit(&mut self, max_bytes: usize) {
         let bytes = self.closed.iter().map(|page| match page {
             Page::Records(records) => records.len(),
             Page::Chunk(chunk) => chunk.len(),
         });
-        if bytes.sum::<usize>() > most {
+        if bytes.sum::<usize>() > max_bytes {
             *self = Self { has_gap: true, ..Self::default() };
         }
     }
@@ -114,7 +114,7 @@ impl Journal {
         self.close_page();
         self.closed.into_iter().map(|page| match page {
             Page::Records(records) => records,
-            Page::Chunk(chunk) => Record::Chunk(Raw(&chunk)).encode(),
+            Page::Chunk(chunk) => JournalRecord::Chunk(Raw(&chunk)).encode(),
         })
     }
 }

@@ -8,79 +8,79 @@
 //! A module may only use modules that are listed before it.
 //! - [`values`], [`reply`], [`error`], [`integer`], [`args`]: argument and result types; `ack`: write acknowledgement
 //!   levels
-//! - `home_requires`, [`limits`], `portions`: settings, limits and batch sizes; [`stats`]: metrics; `life`: the node's
+//! - `home_requires`, [`limits`], `batch_sizes`: settings, limits and batch sizes; [`stats`]: metrics; `uptime`: the node's
 //!   running time
-//! - `raw`, `blob`, `few`, `rows`, `small_map`: compact byte strings and collections
-//! - `busiest`: the most frequently used names
-//! - `dot`, `element`, `answers/`, `op`: replicated operations, and the atomic command results that they may carry
+//! - `raw`, `blob`, `inline_vec`, `segmented_map`, `small_map`: compact byte strings and collections
+//! - `hot_names`: the most frequently used names
+//! - `dot`, `element`, `atomic/`, `op`: replicated operations, and the atomic command results that they may carry
 //! - [`pubsub`]: topics, patterns, interest, subscriptions; [`checks`]: command validation that needs no stored data
-//! - `wire`: frames; `parcels`: chunking of large messages; `outbox`: the send queue for each peer
+//! - `wire`: frames; `chunking`: chunking of large messages; `outbox`: the send queue for each peer
 //! - `journal`: the records that a node persists
 //! - `store/`: keys and entries, their visibility to readers, and change notifications
 //! - `origin/`: per-origin operation streams, their logs, and causal buffering
 //! - `presences/`: how tracked sessions are stored as entries
 //! - [`core`]: the state machine that combines the above
 //! - [`api`]: the trait [`Presence`]; [`command`]: commands parsed from argument lists
-//! - `told`: log messages
+//! - `log`: log messages
 //! - [`handle`], [`local`], [`actor`], [`watch`], [`track`]: the shells
 
 mod ack;
 pub mod actor;
-mod answers;
 pub mod api;
 pub mod args;
+mod atomic;
+mod batch_sizes;
 mod blob;
-mod busiest;
 pub mod checks;
+mod chunking;
 pub mod command;
 pub mod core;
 mod dot;
 mod element;
 pub mod error;
-mod few;
 pub mod handle;
 mod home_requires;
+mod hot_names;
+mod inline_vec;
 pub mod integer;
 mod journal;
-mod life;
 pub mod limits;
 pub mod local;
+mod log;
 mod op;
 mod origin;
 mod outbox;
-mod parcels;
-mod portions;
 mod presences;
 pub mod pubsub;
 mod raw;
 pub mod reply;
-mod rows;
+mod segmented_map;
 mod small_map;
 pub mod stats;
 mod store;
-mod told;
 pub mod track;
+mod uptime;
 pub mod values;
 pub mod watch;
 mod wire;
 
 /// Internals for servers that execute batches of commands directly on the [`State`](core::State), under one lock.
 #[doc(hidden)]
-pub mod door {
-    pub use crate::answers::{Answer, Edit, HomedCommand, Lifetime, Only, Replaces};
+pub mod internal {
+    pub use crate::atomic::{AtomicCommand, AtomicReply, Edit, ReplacePolicy, SetExpiry, WriteCondition};
     pub use crate::blob::Blob;
-    pub use crate::core::replica::table::{Named, Table};
+    pub use crate::core::replica::table::{NamedValue, Table};
     pub use crate::element::{ElementKey, End};
     pub use crate::pubsub::glob::matches;
-    pub use crate::pubsub::listener::{Listener, Passing, SHARD_PREFIX};
+    pub use crate::pubsub::listener::{Listener, ListenerMessage, SHARD_PREFIX};
     pub use crate::pubsub::topics::SubscriptionId;
     pub use crate::store::index_memory::IndexMemory;
 }
 
-pub use crate::core::homed::quorum::ForgetError;
-pub use crate::core::notices::Memory;
+pub use crate::core::atomic::quorum::ForgetError;
+pub use crate::core::notices::MemoryPressure;
 pub use crate::core::peer::readiness::ReadyBy;
-pub use crate::core::replica::inspect::{Inspected, Item, Most};
+pub use crate::core::replica::inspect::{InspectLimits, KeyInfo, KeyItem};
 pub use ack::Ack;
 pub use api::{Presence, Result};
 pub use args::{Arg, ArgBytes, Args};

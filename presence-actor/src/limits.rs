@@ -18,16 +18,16 @@ pub const FRAME_TARGET_BYTES: usize = 64 * 1024;
 pub const PART_BYTES: usize = 256 * 1024;
 
 /// Bytes of other frames after which one part of a queued message is sent, so that a busy link cannot starve it.
-pub const PART_TURN_BYTES: usize = 1024 * 1024;
+pub const MAX_OVERTAKING_BYTES: usize = 1024 * 1024;
 
 /// The longest message that a configuration may allow.
-pub const LONGEST_MESSAGE_BYTES: usize = 64 * 1024 * 1024;
+pub const MAX_CONFIGURABLE_MESSAGE_BYTES: usize = 64 * 1024 * 1024;
 
 /// Maximum size of a reassembled message from a peer: the longest message, plus its topic and any request header.
-pub const MAX_PARTED_BYTES: usize = LONGEST_MESSAGE_BYTES + 1024 * 1024;
+pub const MAX_REASSEMBLED_BYTES: usize = MAX_CONFIGURABLE_MESSAGE_BYTES + 1024 * 1024;
 
 /// The longest message for a peer older than 0.1.2, which does not accept parts and limits frames to 8 MiB.
-pub const MAX_WHOLE_BYTES: usize = 7 * 1024 * 1024;
+pub const MAX_UNCHUNKED_BYTES: usize = 7 * 1024 * 1024;
 
 /// Maximum bytes of events queued for one subscriber or watcher. Beyond it the oldest are dropped and counted.
 pub const MAX_MAILBOX_BYTES: usize = 64 * 1024 * 1024;
@@ -40,13 +40,13 @@ pub const MAX_WATCHED_ENTRIES: usize = 100_000;
 pub const MAX_COUNTED_FIELD_BYTES: usize = 64 * 1024;
 
 /// Entries in one snapshot chunk.
-pub const SNAPSHOT_CHUNK_ROWS: usize = 512;
+pub const SNAPSHOT_CHUNK_ENTRIES: usize = 512;
 
 /// Entries that background work (applying, merging, dropping, sweeping) processes before it releases the state lock.
-pub const SLICE_ROWS: usize = 256;
+pub const SLICE_ENTRIES: usize = 256;
 
 /// Maximum bytes of names recorded for entries that operations add during a sweep. Beyond it the sweep restarts.
-pub const MAX_SWEPT_AGAIN_BYTES: usize = 1024 * 1024;
+pub const MAX_RESWEEP_BYTES: usize = 1024 * 1024;
 
 /// The highest accepted sequence number of an operation or call. An origin that writes a billion operations a second
 /// needs over a century to reach it, so a higher number is invalid. Arithmetic below it cannot overflow.
@@ -57,7 +57,7 @@ pub const MAX_POSITION: i64 = i64::MAX >> 2;
 
 /// Other origins' contributions that one operation may list as observed. A removal that observed more is
 /// split into several operations.
-pub const MAX_SEEN_COUNTS: usize = 4096;
+pub const MAX_OBSERVED_COUNTS: usize = 4096;
 
 /// Maximum number of commands queued on a home node until it may serve.
 pub const MAX_PARKED_COMMANDS: usize = 100_000;
@@ -66,58 +66,58 @@ pub const MAX_PARKED_COMMANDS: usize = 100_000;
 pub const MAX_PARKED_BYTES: usize = 64 * 1024 * 1024;
 
 /// Number of recent pops remembered to detect that two home nodes popped the same element, so that it is requeued once.
-pub const MAX_TAKEN_ELEMENTS: usize = 100_000;
+pub const MAX_POPPED_ELEMENTS: usize = 100_000;
 
 /// Maximum number of pops recorded for one element. An element that was popped this often is never requeued.
-pub const MAX_TAKERS: usize = 16;
+pub const MAX_POPS_PER_ELEMENT: usize = 16;
 
 /// Maximum blocked pops that a home node holds for one calling node. Further ones are ignored.
-pub const MAX_WAITERS_OF_CALLER: usize = 1_000_000;
+pub const MAX_WAITERS_PER_CALLER: usize = 1_000_000;
 
 /// How long counter tombstones and dead origins are retained after a peer times out, since it may return with stale
 /// data.
-pub const SPENT_HOLD: Duration = Duration::from_hours(24);
+pub const TOMBSTONE_RETENTION: Duration = Duration::from_hours(24);
 
 /// Counter tombstones may take `max_memory_bytes` divided by this, in addition to the data.
 pub const TOMBSTONE_MEMORY_DIVISOR: usize = 2;
 
 /// Bytes of field names in observed contributions after which a removal is split into several operations.
-pub const MAX_SEEN_BYTES: usize = 1024 * 1024;
+pub const MAX_OBSERVED_BYTES: usize = 1024 * 1024;
 
 /// Maximum bytes of members or fields in one operation, for commands that write more than their arguments name.
-pub const MAX_RUN_BYTES: usize = 1024 * 1024;
+pub const MAX_OP_BATCH_BYTES: usize = 1024 * 1024;
 
 /// Timeout in gossip rounds. A snapshot transfer is abandoned after this many rounds without a chunk. A stream that is
 /// blocked this long on a dependency that no peer seems to have triggers a snapshot request to its author.
-pub const PATIENCE_ROUNDS: u64 = 25;
+pub const TIMEOUT_ROUNDS: u64 = 25;
 
 /// Gossip rounds without any peer after which a node whose seeds had responded considers itself alone. Ten seconds at
 /// the default interval.
-pub const LONELY_ROUNDS: u64 = 50;
+pub const ALONE_AFTER_ROUNDS: u64 = 50;
 
 /// Maximum forgotten origins whose numbers are retained although no peer mentions them. Every snapshot lists them.
 pub const MAX_FORGOTTEN_ORIGINS: usize = 1024;
 
 /// The same limit for a cluster with persistence. A data file that predates this many node starts may resurrect removed
 /// entries.
-pub const MAX_FORGOTTEN_WITH_DISKS: usize = 65_536;
+pub const MAX_FORGOTTEN_WITH_PERSISTENCE: usize = 65_536;
 
-/// Maximum bytes queued for a disk that has made no progress for [`DISK_PATIENCE`]. Beyond it they are dropped, and the
+/// Maximum bytes queued for a disk that has made no progress for [`DISK_STALL_TIMEOUT`]. Beyond it they are dropped, and the
 /// data file is rewritten.
 pub const MAX_UNSAVED_BYTES: usize = 256 * 1024 * 1024;
 
 /// See [`MAX_UNSAVED_BYTES`].
-pub const DISK_PATIENCE: Duration = Duration::from_secs(10);
+pub const DISK_STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum frames, excluding messages, queued for a peer that is not reading. Beyond it the link is closed.
 pub const MAX_QUEUED_FRAMES: usize = 100_000;
 
 /// Maximum bytes of one origin's operations that are buffered until their causal dependencies arrive. Beyond it they
 /// are dropped and fetched again by anti-entropy.
-pub const MAX_INBOX_BYTES: usize = 4 * 1024 * 1024;
+pub const MAX_OP_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 
 /// The largest set, in members, whose member list is cached between reads. The cache roughly doubles the set's memory.
-pub const MAX_KEPT_LIST: usize = 4096;
+pub const MAX_CACHED_MEMBERS: usize = 4096;
 
 /// Maximum number of configured voters. Each must respond before a home node replies, and five already tolerate two
 /// failures.
@@ -137,7 +137,7 @@ pub struct Limits {
     pub max_command_bytes: usize,
     /// Longest topic or pattern. Default 64 KiB.
     pub max_topic_bytes: usize,
-    /// Longest message, request and reply, at most [`LONGEST_MESSAGE_BYTES`]. Default 64 MiB.
+    /// Longest message, request and reply, at most [`MAX_CONFIGURABLE_MESSAGE_BYTES`]. Default 64 MiB.
     pub max_message_bytes: usize,
     /// Most subscriptions on this node. Default 1,000,000.
     pub max_subscriptions: usize,
@@ -197,7 +197,7 @@ impl Default for Limits {
             max_arguments: 10_000,
             max_command_bytes: 2 * 1024 * 1024,
             max_topic_bytes: 64 * 1024,
-            max_message_bytes: LONGEST_MESSAGE_BYTES,
+            max_message_bytes: MAX_CONFIGURABLE_MESSAGE_BYTES,
             max_subscriptions: 1_000_000,
             subscriber_queue: 1024,
             max_watches: 100_000,

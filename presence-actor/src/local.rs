@@ -30,13 +30,13 @@ pub struct LocalPresence {
 impl LocalPresence {
     /// An empty presence with the default limits.
     pub fn new() -> Self {
-        Self::with(Limits::default(), Arc::new(SystemClock))
+        Self::with_limits(Limits::default(), Arc::new(SystemClock))
     }
 
     /// Creates an empty presence with the given limits and clock.
     #[doc(hidden)]
-    pub fn with(limits: Limits, clock: Arc<dyn WallClock>) -> Self {
-        Self { handle: ClusterPresence::new(&Shared::unattended(State::local(limits, random_seed()), clock)) }
+    pub fn with_limits(limits: Limits, clock: Arc<dyn WallClock>) -> Self {
+        Self { handle: ClusterPresence::new(&Shared::without_actor(State::local(limits, random_seed()), clock)) }
     }
 }
 

@@ -10,17 +10,17 @@
 use headcount_cluster::{Hlc, Origin, WallMs};
 use serde::{Deserialize, Serialize};
 
-use crate::answers::{Answered, Taken};
+use crate::atomic::{CallReply, PoppedElement};
 use crate::dot::Owner;
 use crate::element::ElementKey;
-use crate::raw::{Raw, Several};
+use crate::raw::{Raw, RawList};
 
 /// An operation and its timestamp.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Op<'a> {
     pub(crate) stamp: Hlc,
     /// The atomic command from another node whose result it carries.
-    pub(crate) answers: Option<Box<Answered>>,
+    pub(crate) result: Option<Box<CallReply>>,
     #[serde(borrow)]
     pub(crate) action: Action<'a>,
 }
@@ -36,20 +36,20 @@ pub(crate) enum Action<'a> {
         value: Raw<'a>,
         deadline: Option<WallMs>,
         owner: Owner,
-        seen: Seen<'a>,
+        observed: ObservedEntries<'a>,
     },
     /// Removes the observed entries of a key, including its expiry.
     Del {
         #[serde(borrow)]
         key: Raw<'a>,
-        seen: Seen<'a>,
+        observed: ObservedEntries<'a>,
     },
     /// Adds members. Needs no observation, because each origin's additions are independent.
     Sadd {
         #[serde(borrow)]
         key: Raw<'a>,
         #[serde(borrow)]
-        members: Several<'a>,
+        members: RawList<'a>,
         owner: Owner,
     },
     /// Removes the observed entries of members.
@@ -57,25 +57,25 @@ pub(crate) enum Action<'a> {
         #[serde(borrow)]
         key: Raw<'a>,
         #[serde(borrow)]
-        members: Several<'a>,
-        seen: Seen<'a>,
+        members: RawList<'a>,
+        observed: ObservedEntries<'a>,
     },
     /// Replaces fields, given as alternating names and values.
     Hset {
         #[serde(borrow)]
         key: Raw<'a>,
         #[serde(borrow)]
-        pairs: Several<'a>,
+        pairs: RawList<'a>,
         owner: Owner,
-        seen: Seen<'a>,
+        observed: ObservedEntries<'a>,
     },
     /// Removes the observed entries of fields.
     Hdel {
         #[serde(borrow)]
         key: Raw<'a>,
         #[serde(borrow)]
-        fields: Several<'a>,
-        seen: Seen<'a>,
+        fields: RawList<'a>,
+        observed: ObservedEntries<'a>,
     },
     /// Increments a string or hash field.
     Incr {
@@ -84,34 +84,34 @@ pub(crate) enum Action<'a> {
         #[serde(borrow)]
         field: Option<Raw<'a>>,
         owner: Owner,
-        step: Step,
+        step: CounterStep,
     },
     /// Sets a key's deadline, or with `None` says that it has none.
     Expire {
         #[serde(borrow)]
         key: Raw<'a>,
         deadline: Option<WallMs>,
-        seen: Seen<'a>,
+        observed: ObservedEntries<'a>,
     },
     /// Removes all entries of one of the author's sessions in one step, in time proportional to their number.
     EndSession { session: Owner },
     /// The author has received the results of all its calls up to this number.
-    Settled { through: u64 },
+    ResultsAcked { through: u64 },
     /// Adds elements to a list, in its order, all at one position. Needs no observation, as `Sadd`.
     Push {
         #[serde(borrow)]
         key: Raw<'a>,
         position: i64,
         #[serde(borrow)]
-        values: Several<'a>,
+        values: RawList<'a>,
         owner: Owner,
     },
     /// Removes an element from a list.
-    Take {
+    Pop {
         #[serde(borrow)]
         key: Raw<'a>,
         element: ElementKey,
-        seen: Seen<'a>,
+        observed: ObservedEntries<'a>,
     },
 }
 
@@ -121,7 +121,7 @@ pub(crate) enum Action<'a> {
 /// step included. That makes a step enough to rebuild a contribution whose earlier part was erased here:
 /// what was erased is `total - delta`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Step {
+pub(crate) struct CounterStep {
     pub(crate) delta: i64,
     pub(crate) total: i64,
     pub(crate) epoch: u64,
@@ -129,26 +129,26 @@ pub(crate) struct Step {
 
 /// What an operation had observed of the entries in its scope.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Seen<'a> {
+pub(crate) struct ObservedEntries<'a> {
     /// Per other origin with entries in the scope, the highest sequence number among them. All its entries in the scope
     /// up to that number were observed too, because streams are applied without gaps.
     pub(crate) dots: Vec<(Origin, u64)>,
     /// Other origins' contributions in the scope, with the amount that was observed: a contribution grows,
     /// so that its dot alone would not say how much of it is meant.
     #[serde(borrow)]
-    pub(crate) counts: Vec<SeenCount<'a>>,
+    pub(crate) counts: Vec<ObservedContribution<'a>>,
 }
 
-impl Seen<'_> {
+impl ObservedEntries<'_> {
     /// The operations that a node must have applied first. Only a fold lists contributions beyond its dots.
-    pub(crate) fn needs(&self) -> impl Iterator<Item = (Origin, u64)> {
+    pub(crate) fn dependencies(&self) -> impl Iterator<Item = (Origin, u64)> {
         self.dots.iter().copied().chain(self.counts.iter().map(|count| (count.origin, count.epoch)))
     }
 }
 
 /// An observed contribution.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct SeenCount<'a> {
+pub(crate) struct ObservedContribution<'a> {
     #[serde(borrow)]
     pub(crate) field: Option<Raw<'a>>,
     pub(crate) origin: Origin,
@@ -162,18 +162,18 @@ impl<'a> Action<'a> {
     /// The approximate number of entries that it changes, as an estimate of its cost.
     pub(crate) fn weight(&self) -> usize {
         match self {
-            Self::Sadd { members: several, .. }
-            | Self::Srem { members: several, .. }
-            | Self::Hset { pairs: several, .. }
-            | Self::Hdel { fields: several, .. }
-            | Self::Push { values: several, .. } => several.0.len().max(1),
+            Self::Sadd { members: list, .. }
+            | Self::Srem { members: list, .. }
+            | Self::Hset { pairs: list, .. }
+            | Self::Hdel { fields: list, .. }
+            | Self::Push { values: list, .. } => list.0.len().max(1),
             Self::Set { .. }
             | Self::Del { .. }
             | Self::Incr { .. }
             | Self::Expire { .. }
             | Self::EndSession { .. }
-            | Self::Settled { .. }
-            | Self::Take { .. } => 1,
+            | Self::ResultsAcked { .. }
+            | Self::Pop { .. } => 1,
         }
     }
 
@@ -189,26 +189,26 @@ impl<'a> Action<'a> {
             | Self::Incr { key, .. }
             | Self::Expire { key, .. }
             | Self::Push { key, .. }
-            | Self::Take { key, .. } => Some(key.0),
-            Self::EndSession { .. } | Self::Settled { .. } => None,
+            | Self::Pop { key, .. } => Some(key.0),
+            Self::EndSession { .. } | Self::ResultsAcked { .. } => None,
         }
     }
 
     /// What the operation had observed, if its kind records that.
-    pub(crate) fn seen(&self) -> Option<&Seen<'a>> {
+    pub(crate) fn observed(&self) -> Option<&ObservedEntries<'a>> {
         match self {
-            Self::Set { seen, .. }
-            | Self::Del { seen, .. }
-            | Self::Srem { seen, .. }
-            | Self::Hset { seen, .. }
-            | Self::Hdel { seen, .. }
-            | Self::Expire { seen, .. }
-            | Self::Take { seen, .. } => Some(seen),
+            Self::Set { observed, .. }
+            | Self::Del { observed, .. }
+            | Self::Srem { observed, .. }
+            | Self::Hset { observed, .. }
+            | Self::Hdel { observed, .. }
+            | Self::Expire { observed, .. }
+            | Self::Pop { observed, .. } => Some(observed),
             Self::Sadd { .. }
             | Self::Incr { .. }
             | Self::EndSession { .. }
             | Self::Push { .. }
-            | Self::Settled { .. } => None,
+            | Self::ResultsAcked { .. } => None,
         }
     }
 
@@ -218,9 +218,9 @@ impl<'a> Action<'a> {
     }
 
     /// The element that it pops.
-    pub(crate) fn taken(&self) -> Option<Taken> {
-        if let Self::Take { key, element, .. } = self {
-            Some(Taken { key: key.0.into(), element: *element })
+    pub(crate) fn popped(&self) -> Option<PoppedElement> {
+        if let Self::Pop { key, element, .. } = self {
+            Some(PoppedElement { key: key.0.into(), element: *element })
         } else {
             None
         }

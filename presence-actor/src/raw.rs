@@ -24,18 +24,18 @@ impl<'de: 'a, 'a> Deserialize<'de> for Raw<'a> {
 
 /// Several values; one or two, mostly.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(crate) struct Several<'a>(pub(crate) SmallVec<[Raw<'a>; 2]>);
+pub(crate) struct RawList<'a>(pub(crate) SmallVec<[Raw<'a>; 2]>);
 
-impl<'de: 'a, 'a> Deserialize<'de> for Several<'a> {
+impl<'de: 'a, 'a> Deserialize<'de> for RawList<'a> {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_seq(SeveralVisitor(PhantomData)).map(Several)
+        deserializer.deserialize_seq(RawListVisitor(PhantomData)).map(RawList)
     }
 }
 
 /// Allocates according to the data actually read, never the length that the input claims.
-struct SeveralVisitor<'a>(PhantomData<&'a ()>);
+struct RawListVisitor<'a>(PhantomData<&'a ()>);
 
-impl<'de: 'a, 'a> serde::de::Visitor<'de> for SeveralVisitor<'a> {
+impl<'de: 'a, 'a> serde::de::Visitor<'de> for RawListVisitor<'a> {
     type Value = SmallVec<[Raw<'a>; 2]>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -93,6 +93,6 @@ pub struct Stats {
 }
 
 /// Serializes only the total, because origin numbers are meaningless outside the process.
-fn sum<S: serde::Serializer>(rows: &[(headcount_cluster::Origin, usize)], serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_u64(rows.iter().map(|(_, rows)| *rows as u64).sum())
+fn sum<S: serde::Serializer>(entries: &[(headcount_cluster::Origin, usize)], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_u64(entries.iter().map(|(_, entries)| *entries as u64).sum())
 }

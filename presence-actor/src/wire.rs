@@ -8,14 +8,14 @@ use headcount_cluster::codec::{self, CodecError};
 use headcount_cluster::{GoneReason, Hlc, NodeId, Origin, WallMs};
 use serde::{Deserialize, Serialize};
 
-use crate::answers::{Answer, Dot, HomedCommand, Record, Refusal, Take};
+use crate::atomic::{AtomicCommand, AtomicReply, Dot, PopRecord, Rejection, ReplyRecord};
 use crate::blob::Blob;
 use crate::dot::Owner;
 use crate::element::ElementKey;
 use crate::limits::{MAX_POSITION, MAX_SEQUENCE};
 use crate::op::{Action, Op};
-use crate::pubsub::interest::Kind;
-use crate::raw::{Raw, Several};
+use crate::pubsub::interest::SubscriptionKind;
+use crate::raw::{Raw, RawList};
 
 /// The first link protocol version with voter and dropped-message frames.
 pub(crate) const LINK_PROTOCOL_WITH_VOTES: u16 = 2;
@@ -33,7 +33,7 @@ pub(crate) const LINK_PROTOCOL_WITH_EDITS: u16 = 5;
 pub(crate) const LINK_PROTOCOL_WITH_CAUSALITY: u16 = 6;
 
 /// How many operations of other homes a call may name. A caller that depends on more writes a fence instead.
-pub(crate) const MAX_NEEDS: usize = 4;
+pub(crate) const MAX_DEPENDENCIES: usize = 4;
 /// The first link protocol version in which nodes compare their replicas.
 pub(crate) const LINK_PROTOCOL_WITH_DIGESTS: u16 = 6;
 
@@ -42,7 +42,7 @@ pub(crate) type WireVector = Vec<(Origin, u64)>;
 
 /// What a node knows of all origins' streams.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Known {
+pub(crate) struct KnownVersions {
     pub(crate) vector: WireVector,
     /// Origins that are Gone and of which the sender stores no entries. They still count as known.
     pub(crate) retired: WireVector,
@@ -51,7 +51,7 @@ pub(crate) struct Known {
     pub(crate) forgotten: WireVector,
 }
 
-impl Known {
+impl KnownVersions {
     /// All entries.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Origin, u64)> {
         self.vector.iter().chain(&self.retired).chain(&self.forgotten).copied()
@@ -62,7 +62,7 @@ impl Known {
 pub(crate) enum Frame {
     /// The first frame on a link, from both sides.
     Hello {
-        known: Known,
+        known: KnownVersions,
         ready: bool,
         /// Origins that are permanently Gone, whose ephemeral entries must not reappear. For a node that timed out, the
         /// number is the milliseconds during which it may still return under a new origin.
@@ -73,19 +73,19 @@ pub(crate) enum Frame {
         absent: Vec<NodeId>,
     },
     /// What the sender knows. `resync` asks the peer to push its own stream from there.
-    Vector { known: Known, ready: bool, resync: bool },
+    Vector { known: KnownVersions, ready: bool, resync: bool },
     /// Asks for what the peer knows beyond this vector.
     Pull { number: u64, vector: WireVector },
     /// The pull with this number asked for operations that are not kept any more; a snapshot has them.
-    BeyondLog { number: u64 },
+    LogTruncated { number: u64 },
     /// Operations of an origin, numbered from `first`; their encodings follow.
     Ops { origin: Origin, first: u64, count: u64 },
     /// The sender has applied the peer's own operations up to this one.
     Applied { seq: u64 },
-    /// Subscriber counts; [`Subscribers`] follow. `reset` discards all earlier counts.
+    /// Subscriber counts; [`SubscriberCount`] follow. `reset` discards all earlier counts.
     Interest { version: u64, reset: bool, count: u64 },
     /// The sender has applied the peer's interest up to this version.
-    InterestNoted { version: u64 },
+    InterestApplied { version: u64 },
     /// Messages; [`Message`](crate::pubsub::message::Message)s follow. `after` is the last of the sender's own
     /// operations before any of them.
     Messages { after: u64, count: u64 },
@@ -98,34 +98,34 @@ pub(crate) enum Frame {
     SnapshotRefused { id: u64 },
     /// A snapshot chunk; [`Part`]s follow. The last chunk carries the version vector, which was captured before the
     /// first.
-    Snapshot { id: u64, parts: u64, last: Option<Known> },
+    Snapshot { id: u64, parts: u64, last: Option<KnownVersions> },
     /// Asks a home node to execute a command once it has applied the caller's operations up to `after`. With `confirm`,
     /// it also reports when more than half of the nodes have the write.
-    Ask { number: u64, command: HomedCommand, after: u64, confirm: bool },
+    AtomicRequest { number: u64, command: AtomicCommand, after: u64, confirm: bool },
     /// The result of a command that wrote nothing. Other results are carried by the operation that the command wrote.
-    Answer { number: u64, outcome: Result<Answer, Refusal> },
+    AtomicReply { number: u64, outcome: Result<AtomicReply, Rejection> },
     /// More than half of the nodes have what the command wrote.
     Confirmed { number: u64 },
     /// The caller has cancelled the call.
-    Withdraw { number: u64 },
+    Cancel { number: u64 },
     /// The sender waits for an element of one of these lists, since this moment.
     Wait { number: u64, keys: Vec<Blob>, since: WallMs },
     /// The list that has an element for the blocked pop with this number, or `None` if there is none yet.
     Offer { number: u64, key: Option<Blob> },
     /// The sender has cancelled its blocked pop.
-    EndWait { number: u64 },
+    CancelWait { number: u64 },
     /// Requests a lease: the receiver is to hold this view, and no other, for the lease period. As a home node in that
     /// view, the sender uses timestamps up to `until`.
-    Agree { number: u64, view: u64, until: Hlc },
+    LeaseRequest { number: u64, view: u64, until: Hlc },
     /// Grants the lease with the sender's version vector, or refuses it with `None`. Home nodes of other views may have
     /// used timestamps up to `used`.
-    Agreed { number: u64, vector: Option<WireVector>, used: Hlc },
+    LeaseReply { number: u64, vector: Option<WireVector>, used: Hlc },
     /// The home node's lease expired before more than half of the nodes had the command's write.
-    Lapsed { number: u64 },
+    LeaseExpired { number: u64 },
     /// Asks a node that has applied the pop `by` which other pops of the same element it knows.
-    AskTaken { element: ElementKey, by: Dot },
+    PopsRequest { element: ElementKey, by: Dot },
     /// All pops of an element that the sender knows, with their outcomes. It is authoritative for its own.
-    Taken { element: ElementKey, takes: Vec<Take> },
+    PopsReply { element: ElementKey, pops: Vec<PopRecord> },
     /// A hash of the sender's configured voters, and whether it is an active voter. This and later variants are only
     /// sent to nodes that support [`LINK_PROTOCOL_WITH_VOTES`].
     Vote { voters: u64, votes: bool },
@@ -136,35 +136,35 @@ pub(crate) enum Frame {
     /// A part of a large message, the next of the sender's; bytes of a [`Message`](crate::pubsub::message::Message)
     /// follow. `after` is the last of the sender's own operations before it. It goes only to nodes that speak
     /// [`LINK_PROTOCOL_WITH_PARTS`].
-    Part { after: u64, is_last: bool },
+    MessagePart { after: u64, is_last: bool },
     /// The sender waits for `Applied` up to this operation. It goes only to nodes that speak
     /// [`LINK_PROTOCOL_WITH_AWAITS`].
-    Awaits { seq: u64 },
-    /// An `Ask` that also waits for `dependencies`, the writes that other home nodes made for the caller. This and the
+    AckRequest { seq: u64 },
+    /// An `AtomicRequest` that also waits for `dependencies`, the writes that other home nodes made for the caller. This and the
     /// next two variants are only sent to nodes that support [`LINK_PROTOCOL_WITH_CAUSALITY`].
-    AskAfter { number: u64, command: HomedCommand, after: u64, confirm: bool, needs: WireVector },
-    /// An `Answer` that takes effect once the sender's operations up to `after` are applied.
-    AnswerAfter { number: u64, outcome: Result<Answer, Refusal>, after: u64 },
+    AtomicRequestAfter { number: u64, command: AtomicCommand, after: u64, confirm: bool, dependencies: WireVector },
+    /// An `AtomicReply` that takes effect once the sender's operations up to `after` are applied.
+    AtomicReplyAfter { number: u64, outcome: Result<AtomicReply, Rejection>, after: u64 },
     /// Asks for a third node's operations from `first` to `last`, which the receiver has named as a dependency.
     Fetch { first: u64, last: Dot },
     /// Asks which of these entries the receiver lacks once it has applied `vector`. It goes only to nodes that speak
     /// [`LINK_PROTOCOL_WITH_DIGESTS`].
-    Compare { id: u64, vector: WireVector, keys: Vec<KeyDigests> },
+    CompareRequest { id: u64, vector: WireVector, keys: Vec<KeyDigests> },
     /// The entries that the sender lacked at `vector`, by their ascending indices in the request.
-    Compared { id: u64, vector: WireVector, missing: Vec<u32> },
+    CompareReply { id: u64, vector: WireVector, missing: Vec<u32> },
 }
 
 /// Digests of some entries of a key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KeyDigests {
     pub(crate) key: Blob,
-    pub(crate) rows: Vec<RowDigest>,
+    pub(crate) entries: Vec<EntryDigest>,
 }
 
 /// Where to find an entry, and a hash of its tag and content.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RowDigest {
-    pub(crate) slot: RowSlot,
+pub(crate) struct EntryDigest {
+    pub(crate) slot: EntrySlot,
     pub(crate) seq: u64,
     /// The entry's origin, unless the entry is shared.
     pub(crate) owned_by: Option<Origin>,
@@ -173,7 +173,7 @@ pub(crate) struct RowDigest {
 
 /// The location of an entry in its key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum RowSlot {
+pub(crate) enum EntrySlot {
     String,
     Expiry,
     Member(Blob),
@@ -183,8 +183,8 @@ pub(crate) enum RowSlot {
 
 /// A number of subscribers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Subscribers<'a> {
-    pub(crate) kind: Kind,
+pub(crate) struct SubscriberCount<'a> {
+    pub(crate) kind: SubscriptionKind,
     #[serde(borrow)]
     pub(crate) name: Raw<'a>,
     pub(crate) count: u32,
@@ -214,7 +214,7 @@ pub(crate) enum WireContent<'a> {
         erased: i64,
     },
     /// A contribution that was erased whole, and how far.
-    Spent {
+    Tombstone {
         epoch: u64,
         total: i64,
     },
@@ -230,7 +230,7 @@ pub(crate) enum WireExpiry {
 
 /// A part of a snapshot: a key, or entries of the key named last.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Part<'a> {
+pub(crate) enum SnapshotPart<'a> {
     /// Starts the entries of this key.
     Key(#[serde(borrow)] Raw<'a>),
     /// An entry of the string.
@@ -244,9 +244,9 @@ pub(crate) enum Part<'a> {
     /// An element of a list.
     Element(ElementKey, Owner, #[serde(borrow)] Raw<'a>),
     /// A caller has received all results up to this call number.
-    Settled(Origin, u64),
+    ResultsAcked(Origin, u64),
     /// A call's result, and the operation that carried it.
-    Answered(Origin, u64, Record),
+    CallResult(Origin, u64, ReplyRecord),
 }
 
 /// Encodes a frame; what follows it is appended to the result.
@@ -256,81 +256,81 @@ pub(crate) fn encode(frame: &Frame) -> Vec<u8> {
 
 /// Takes the frame off the front of a payload.
 pub(crate) fn decode(payload: &mut &[u8]) -> Result<Frame, CodecError> {
-    let frame: Frame = codec::take_versioned(payload)?;
+    let frame: Frame = codec::decode_next_versioned(payload)?;
     let known = match &frame {
         Frame::Hello { known, .. } | Frame::Vector { known, .. } => Some(known),
         Frame::Snapshot { last, .. } => last.as_ref(),
         Frame::Pull { vector, .. }
-        | Frame::Compare { vector, .. }
-        | Frame::Compared { vector, .. }
-        | Frame::Agreed { vector: Some(vector), .. } => {
-            vector.iter().try_for_each(|(_, seq)| believable(*seq))?;
+        | Frame::CompareRequest { vector, .. }
+        | Frame::CompareReply { vector, .. }
+        | Frame::LeaseReply { vector: Some(vector), .. } => {
+            vector.iter().try_for_each(|(_, seq)| check_sequence(*seq))?;
             None
         }
         Frame::Ops { first: seq, .. }
         | Frame::Applied { seq }
-        | Frame::Awaits { seq }
+        | Frame::AckRequest { seq }
         | Frame::Messages { after: seq, .. }
-        | Frame::Part { after: seq, .. }
-        | Frame::Ask { number: seq, .. }
-        | Frame::Answer { number: seq, .. }
+        | Frame::MessagePart { after: seq, .. }
+        | Frame::AtomicRequest { number: seq, .. }
+        | Frame::AtomicReply { number: seq, .. }
         | Frame::Confirmed { number: seq }
-        | Frame::Lapsed { number: seq }
-        | Frame::Withdraw { number: seq }
+        | Frame::LeaseExpired { number: seq }
+        | Frame::Cancel { number: seq }
         | Frame::Wait { number: seq, .. }
         | Frame::Offer { number: seq, .. }
-        | Frame::EndWait { number: seq } => return believable(*seq).map(|()| frame),
-        Frame::AskAfter { number, needs, .. } => {
-            if needs.len() > MAX_NEEDS {
+        | Frame::CancelWait { number: seq } => return check_sequence(*seq).map(|()| frame),
+        Frame::AtomicRequestAfter { number, dependencies, .. } => {
+            if dependencies.len() > MAX_DEPENDENCIES {
                 return Err(CodecError::malformed("a call with more dependencies than MAX_NEEDS"));
             }
-            believable(*number)?;
-            needs.iter().try_for_each(|(_, seq)| believable(*seq))?;
+            check_sequence(*number)?;
+            dependencies.iter().try_for_each(|(_, seq)| check_sequence(*seq))?;
             None
         }
-        Frame::AnswerAfter { number: one, after: other, .. }
+        Frame::AtomicReplyAfter { number: one, after: other, .. }
         | Frame::Fetch { first: one, last: Dot { seq: other, .. } } => {
-            believable(*one.max(other))?;
+            check_sequence(*one.max(other))?;
             None
         }
-        Frame::AskTaken { element, by } => {
-            believable_name(element)?;
-            believable(by.seq)?;
+        Frame::PopsRequest { element, by } => {
+            check_element_key(element)?;
+            check_sequence(by.seq)?;
             None
         }
-        Frame::Taken { element, takes } => {
-            believable_name(element)?;
-            takes.iter().try_for_each(|take| believable(take.dot.seq.max(take.call.1)))?;
+        Frame::PopsReply { element, pops } => {
+            check_element_key(element)?;
+            pops.iter().try_for_each(|pop| check_sequence(pop.dot.seq.max(pop.call.1)))?;
             None
         }
-        Frame::BeyondLog { .. }
+        Frame::LogTruncated { .. }
         | Frame::Interest { .. }
-        | Frame::InterestNoted { .. }
+        | Frame::InterestApplied { .. }
         | Frame::Gone { .. }
         | Frame::SnapshotRequest { .. }
         | Frame::SnapshotRefused { .. }
-        | Frame::Agree { .. }
-        | Frame::Agreed { vector: None, .. }
+        | Frame::LeaseRequest { .. }
+        | Frame::LeaseReply { vector: None, .. }
         | Frame::Vote { .. }
         | Frame::Forget { .. }
         | Frame::Missed { .. } => None,
     };
-    known.into_iter().flat_map(Known::iter).try_for_each(|(_, seq)| believable(seq))?;
+    known.into_iter().flat_map(KnownVersions::iter).try_for_each(|(_, seq)| check_sequence(seq))?;
     Ok(frame)
 }
 
 /// Takes an operation off the front of a run.
 pub(crate) fn decode_op<'a>(run: &mut &'a [u8]) -> Result<Op<'a>, CodecError> {
-    let op: Op<'_> = codec::take(run)?;
+    let op: Op<'_> = codec::decode_next(run)?;
     match &op.action {
-        Action::Incr { step, .. } => believable(step.epoch)?,
+        Action::Incr { step, .. } => check_sequence(step.epoch)?,
         Action::Push { position, values, .. } => {
-            believable_position(*position)?;
-            something(values)?;
+            check_position(*position)?;
+            check_not_empty(values)?;
         }
-        Action::Sadd { members, .. } => something(members)?,
-        Action::Take { element, .. } => believable_name(element)?,
-        Action::Settled { through } => believable(*through)?,
+        Action::Sadd { members, .. } => check_not_empty(members)?,
+        Action::Pop { element, .. } => check_element_key(element)?,
+        Action::ResultsAcked { through } => check_sequence(*through)?,
         Action::Set { .. }
         | Action::Del { .. }
         | Action::Srem { .. }
@@ -339,34 +339,34 @@ pub(crate) fn decode_op<'a>(run: &mut &'a [u8]) -> Result<Op<'a>, CodecError> {
         | Action::Expire { .. }
         | Action::EndSession { .. } => {}
     }
-    op.answers.iter().try_for_each(|answered| believable(answered.number))?;
-    if let Some(seen) = op.action.seen() {
-        seen.dots.iter().try_for_each(|(_, seq)| believable(*seq))?;
-        seen.counts.iter().try_for_each(|count| believable(count.seq.max(count.epoch)))?;
+    op.result.iter().try_for_each(|result| check_sequence(result.number))?;
+    if let Some(observed) = op.action.observed() {
+        observed.dots.iter().try_for_each(|(_, seq)| check_sequence(*seq))?;
+        observed.counts.iter().try_for_each(|count| check_sequence(count.seq.max(count.epoch)))?;
     }
     Ok(op)
 }
 
 /// Takes a part of a snapshot off the front of a chunk.
-pub(crate) fn decode_part<'a>(chunk: &mut &'a [u8]) -> Result<Part<'a>, CodecError> {
-    let part: Part<'_> = codec::take(chunk)?;
+pub(crate) fn decode_part<'a>(chunk: &mut &'a [u8]) -> Result<SnapshotPart<'a>, CodecError> {
+    let part: SnapshotPart<'_> = codec::decode_next(chunk)?;
     match &part {
-        Part::Key(_) => {}
-        Part::Settled(_, through) => believable(*through)?,
-        Part::Element(name, ..) => believable_name(name)?,
-        Part::Answered(_, number, record) => {
-            believable(*number)?;
-            believable(record.dot.seq)?;
-            record.taken.iter().try_for_each(|taken| believable_name(&taken.element))?;
+        SnapshotPart::Key(_) => {}
+        SnapshotPart::ResultsAcked(_, through) => check_sequence(*through)?,
+        SnapshotPart::Element(name, ..) => check_element_key(name)?,
+        SnapshotPart::CallResult(_, number, record) => {
+            check_sequence(*number)?;
+            check_sequence(record.dot.seq)?;
+            record.popped.iter().try_for_each(|taken| check_element_key(&taken.element))?;
         }
-        Part::Member(_, tag) | Part::Expiry(tag, _) => believable(tag.seq)?,
-        Part::String(tag, content) | Part::Field(_, tag, content) => {
-            believable(tag.seq)?;
+        SnapshotPart::Member(_, tag) | SnapshotPart::Expiry(tag, _) => check_sequence(tag.seq)?,
+        SnapshotPart::String(tag, content) | SnapshotPart::Field(_, tag, content) => {
+            check_sequence(tag.seq)?;
             match content {
                 WireContent::Value { .. } => {}
-                WireContent::Spent { epoch, .. } => believable(*epoch)?,
+                WireContent::Tombstone { epoch, .. } => check_sequence(*epoch)?,
                 WireContent::Count { epoch, erased_through, .. } => {
-                    believable(*epoch)?;
+                    check_sequence(*epoch)?;
                     if *erased_through >= tag.seq {
                         return Err(CodecError::malformed(
                             "a counter contribution that is erased beyond its last operation",
@@ -380,23 +380,23 @@ pub(crate) fn decode_part<'a>(chunk: &mut &'a [u8]) -> Result<Part<'a>, CodecErr
 }
 
 /// Rejects an empty addition, which would create a container without entries.
-fn something(values: &Several<'_>) -> Result<(), CodecError> {
+fn check_not_empty(values: &RawList<'_>) -> Result<(), CodecError> {
     if values.0.is_empty() { Err(CodecError::malformed("an addition with no values")) } else { Ok(()) }
 }
 
-fn believable_name(name: &ElementKey) -> Result<(), CodecError> {
-    believable(name.seq)?;
-    believable_position(name.position)
+fn check_element_key(name: &ElementKey) -> Result<(), CodecError> {
+    check_sequence(name.seq)?;
+    check_position(name.position)
 }
 
-fn believable_position(position: i64) -> Result<(), CodecError> {
+fn check_position(position: i64) -> Result<(), CodecError> {
     if !(-MAX_POSITION..=MAX_POSITION).contains(&position) {
         return Err(CodecError::malformed("a position beyond MAX_POSITION"));
     }
     Ok(())
 }
 
-pub(crate) fn believable(seq: u64) -> Result<(), CodecError> {
+pub(crate) fn check_sequence(seq: u64) -> Result<(), CodecError> {
     if seq > MAX_SEQUENCE {
         return Err(CodecError::malformed("a sequence number beyond MAX_SEQUENCE"));
     }
@@ -408,14 +408,20 @@ mod tests {
     use super::*;
     use crate::element::End;
 
-    fn ask_after(needs: usize) -> Frame {
-        let command = HomedCommand::Pop { end: End::Left, key: b"k"[..].into(), wait: None };
-        Frame::AskAfter { number: 1, command, after: 0, confirm: false, needs: vec![(Origin(1), 1); needs] }
+    fn request_after(dependencies: usize) -> Frame {
+        let command = AtomicCommand::Pop { end: End::Left, key: b"k"[..].into(), wait: None };
+        Frame::AtomicRequestAfter {
+            number: 1,
+            command,
+            after: 0,
+            confirm: false,
+            dependencies: vec![(Origin(1), 1); dependencies],
+        }
     }
 
     #[test]
     fn a_call_with_too_many_dependencies_is_malformed() {
-        assert!(decode(&mut &encode(&ask_after(MAX_NEEDS + 1))[..]).is_err());
+        assert!(decode(&mut &encode(&request_after(MAX_DEPENDENCIES + 1))[..]).is_err());
     }
 
     #[test]
@@ -423,49 +429,58 @@ mod tests {
         let element = ElementKey { position: 0, stamp: Hlc(1), origin: Origin(1), seq: 1, index: 0 };
         let by = Dot { origin: Origin(1), seq: 2 };
         let frames = [
-            (Frame::Hello { known: Known::default(), ready: false, gone: vec![], up: vec![], absent: vec![] }, 0),
-            (Frame::Vector { known: Known::default(), ready: false, resync: false }, 1),
+            (
+                Frame::Hello {
+                    known: KnownVersions::default(),
+                    ready: false,
+                    gone: vec![],
+                    up: vec![],
+                    absent: vec![],
+                },
+                0,
+            ),
+            (Frame::Vector { known: KnownVersions::default(), ready: false, resync: false }, 1),
             (Frame::Pull { number: 1, vector: vec![] }, 2),
-            (Frame::BeyondLog { number: 1 }, 3),
+            (Frame::LogTruncated { number: 1 }, 3),
             (Frame::Ops { origin: Origin(1), first: 1, count: 1 }, 4),
             (Frame::Applied { seq: 1 }, 5),
             (Frame::Interest { version: 1, reset: false, count: 0 }, 6),
-            (Frame::InterestNoted { version: 1 }, 7),
+            (Frame::InterestApplied { version: 1 }, 7),
             (Frame::Messages { after: 0, count: 0 }, 8),
             (Frame::Gone { gone: vec![], reason: GoneReason::Left }, 9),
             (Frame::SnapshotRequest { id: 1 }, 10),
             (Frame::SnapshotRefused { id: 1 }, 11),
             (Frame::Snapshot { id: 1, parts: 0, last: None }, 12),
             (
-                Frame::Ask {
+                Frame::AtomicRequest {
                     number: 1,
-                    command: HomedCommand::Pop { end: End::Left, key: b"k"[..].into(), wait: None },
+                    command: AtomicCommand::Pop { end: End::Left, key: b"k"[..].into(), wait: None },
                     after: 0,
                     confirm: false,
                 },
                 13,
             ),
-            (Frame::Answer { number: 1, outcome: Ok(Answer::Nil) }, 14),
+            (Frame::AtomicReply { number: 1, outcome: Ok(AtomicReply::Nil) }, 14),
             (Frame::Confirmed { number: 1 }, 15),
-            (Frame::Withdraw { number: 1 }, 16),
+            (Frame::Cancel { number: 1 }, 16),
             (Frame::Wait { number: 1, keys: vec![], since: WallMs(1) }, 17),
             (Frame::Offer { number: 1, key: None }, 18),
-            (Frame::EndWait { number: 1 }, 19),
-            (Frame::Agree { number: 1, view: 1, until: Hlc(1) }, 20),
-            (Frame::Agreed { number: 1, vector: None, used: Hlc(1) }, 21),
-            (Frame::Lapsed { number: 1 }, 22),
-            (Frame::AskTaken { element, by }, 23),
-            (Frame::Taken { element, takes: vec![Take { dot: by, call: (Origin(1), 1), fate: None }] }, 24),
+            (Frame::CancelWait { number: 1 }, 19),
+            (Frame::LeaseRequest { number: 1, view: 1, until: Hlc(1) }, 20),
+            (Frame::LeaseReply { number: 1, vector: None, used: Hlc(1) }, 21),
+            (Frame::LeaseExpired { number: 1 }, 22),
+            (Frame::PopsRequest { element, by }, 23),
+            (Frame::PopsReply { element, pops: vec![PopRecord { dot: by, call: (Origin(1), 1), outcome: None }] }, 24),
             (Frame::Vote { voters: 1, votes: true }, 25),
             (Frame::Forget { node: NodeId::new("n").unwrap() }, 26),
             (Frame::Missed { topic: None, count: 1 }, 27),
-            (Frame::Part { after: 1, is_last: true }, 28),
-            (Frame::Awaits { seq: 1 }, 29),
-            (ask_after(MAX_NEEDS), 30),
-            (Frame::AnswerAfter { number: 1, outcome: Ok(Answer::Nil), after: 1 }, 31),
+            (Frame::MessagePart { after: 1, is_last: true }, 28),
+            (Frame::AckRequest { seq: 1 }, 29),
+            (request_after(MAX_DEPENDENCIES), 30),
+            (Frame::AtomicReplyAfter { number: 1, outcome: Ok(AtomicReply::Nil), after: 1 }, 31),
             (Frame::Fetch { first: 1, last: by }, 32),
-            (Frame::Compare { id: 1, vector: vec![], keys: vec![] }, 33),
-            (Frame::Compared { id: 1, vector: vec![], missing: vec![] }, 34),
+            (Frame::CompareRequest { id: 1, vector: vec![], keys: vec![] }, 33),
+            (Frame::CompareReply { id: 1, vector: vec![], missing: vec![] }, 34),
         ];
         for (frame, number) in frames {
             let bytes = encode(&frame);

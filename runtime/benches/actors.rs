@@ -14,7 +14,7 @@ use actix::{Actor, Context, Handler, Message};
 use futures::StreamExt as _;
 use headcount::actors::{Actors, Calls, Here, Hosted, Hosting};
 use headcount::{Asked, Bytes, Node, Presence as _};
-use measure::{MILLION, ROUNDS, median, resident};
+use measure::{MILLION, ROUNDS, median, resident_bytes};
 use serde::{Deserialize, Serialize};
 
 struct Sum(u64);
@@ -56,18 +56,18 @@ impl Hosted for Sum {
 #[tokio::main(worker_threads = 2)]
 async fn main() {
     // This runs first, while there is no freed memory to reuse.
-    idle().await;
-    asks().await;
-    queue().await;
-    fail_over().await;
-    ranking().await;
+    bench_idle().await;
+    bench_ask().await;
+    bench_queue().await;
+    bench_failover().await;
+    bench_leaderboard().await;
 }
 
 fn sums(node: &Node) -> Actors<Sum> {
     node.actors("sum")
 }
 
-async fn hosts(count: usize) -> (Vec<Node>, Vec<Hosting>) {
+async fn start_hosts(count: usize) -> (Vec<Node>, Vec<Hosting>) {
     let (mut nodes, mut hostings) = (Vec::new(), Vec::new());
     for name in 0..count {
         let node = measure::start(&name.to_string(), nodes.first()).await;
@@ -82,24 +82,28 @@ async fn create(node: &Node, count: usize) {
     futures::stream::iter(0..count).for_each_concurrent(500, create).await;
 }
 
-async fn until(is_so: impl AsyncFn() -> bool) -> Duration {
+async fn until(condition: impl AsyncFn() -> bool) -> Duration {
     let start = Instant::now();
-    while !is_so().await {
+    while !condition().await {
         assert!(start.elapsed() < Duration::from_mins(1), "timed out waiting for a condition");
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     start.elapsed()
 }
 
-async fn idle() {
-    let ((nodes, _hostings), start) = (hosts(1).await, Instant::now());
+async fn bench_idle() {
+    let ((nodes, _hostings), start) = (start_hosts(1).await, Instant::now());
     create(&nodes[0], 100_000).await;
-    println!("100,000 idle actors: started in {:.2?}; the process uses {} MB", start.elapsed(), resident() / MILLION);
+    println!(
+        "100,000 idle actors: started in {:.2?}; the process uses {} MB",
+        start.elapsed(),
+        resident_bytes() / MILLION
+    );
     nodes.into_iter().for_each(Node::kill);
 }
 
 /// The median latency of sequential calls, in microseconds.
-async fn micros<T>(once: impl AsyncFn() -> T) -> f64 {
+async fn median_micros<T>(once: impl AsyncFn() -> T) -> f64 {
     let mut delays = Vec::new();
     for _ in 0..3000 {
         let start = Instant::now();
@@ -109,37 +113,37 @@ async fn micros<T>(once: impl AsyncFn() -> T) -> f64 {
     median(delays)
 }
 
-async fn asks() {
-    let (tell, told) = std::sync::mpsc::channel();
+async fn bench_ask() {
+    let (sender, receiver) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let system = actix::System::new();
-        tell.send(system.block_on(async { Sum(0).start() })).expect("a caller");
+        sender.send(system.block_on(async { Sum(0).start() })).expect("a caller");
         system.run()
     });
-    let (plain, (nodes, _hostings)) = (told.recv().expect("an address"), hosts(1).await);
+    let (plain, (nodes, _hostings)) = (receiver.recv().expect("an address"), start_hosts(1).await);
     let other = measure::start("other", nodes.first()).await;
     other.ready().await.expect("a ready node");
-    let _serving = nodes[0].requests().serve_bytes("echo", async |asked: Asked<Bytes>| asked.value).await;
-    let (near, far, requests) =
+    let _serving = nodes[0].requests().serve_bytes("echo", async |request: Asked<Bytes>| request.value).await;
+    let (local, remote, requests) =
         (sums(&nodes[0]).create("a").await.expect("an actor"), sums(&other).get("a"), other.requests());
     let mut rounds = Vec::new();
     for _ in 0..3 * ROUNDS {
         rounds.push([
-            micros(async || near.ask(Add(1)).await.expect("a reply")).await,
-            micros(async || plain.send(Add(1)).await.expect("a reply")).await,
-            micros(async || far.ask(Add(1)).await.expect("a reply")).await,
-            micros(async || requests.ask_bytes("0", "echo", "1").await.expect("a reply")).await,
+            median_micros(async || local.ask(Add(1)).await.expect("a reply")).await,
+            median_micros(async || plain.send(Add(1)).await.expect("a reply")).await,
+            median_micros(async || remote.ask(Add(1)).await.expect("a reply")).await,
+            median_micros(async || requests.ask_bytes("0", "echo", "1").await.expect("a reply")).await,
         ]);
     }
-    let [near, plain, far, bytes] = [0, 1, 2, 3].map(|at| median(rounds.iter().map(|round| round[at]).collect()));
-    println!("ask on the host: {near:.1} us; plain actix across threads {plain:.1} us; {:.2} times", near / plain);
-    println!("ask from another node: {far:.1} us; ask_bytes {bytes:.1} us; {:.2} times", far / bytes);
+    let [local, plain, remote, bytes] = [0, 1, 2, 3].map(|at| median(rounds.iter().map(|round| round[at]).collect()));
+    println!("ask on the host: {local:.1} us; plain actix across threads {plain:.1} us; {:.2} times", local / plain);
+    println!("ask from another node: {remote:.1} us; ask_bytes {bytes:.1} us; {:.2} times", remote / bytes);
     nodes.into_iter().chain([other]).for_each(Node::kill);
 }
 
-async fn queue() {
+async fn bench_queue() {
     for seats in [2, 10] {
-        let (nodes, _hostings) = hosts(3).await;
+        let (nodes, _hostings) = start_hosts(3).await;
         create(&nodes[0], 30).await;
         let (start, mut players) = (Instant::now(), tokio::task::JoinSet::new());
         for player in 0..10_000 {
@@ -154,8 +158,8 @@ async fn queue() {
     }
 }
 
-async fn fail_over() {
-    let (mut nodes, _hostings) = hosts(3).await;
+async fn bench_failover() {
+    let (mut nodes, _hostings) = start_hosts(3).await;
     create(&nodes[0], 3000).await;
     let lost = nodes[2].stats().presence.actors;
     nodes.remove(2).kill();
@@ -165,7 +169,7 @@ async fn fail_over() {
     nodes.into_iter().for_each(Node::kill);
 }
 
-async fn ranking() {
+async fn bench_leaderboard() {
     let (node, players) =
         (measure::start("a", None).await, (0..MILLION).map(|at| format!("player-{at}")).collect::<Vec<_>>());
     for (at, player) in players.iter().enumerate() {
@@ -174,15 +178,15 @@ async fn ranking() {
     let start = Instant::now();
     let wins = node.leaderboard("wins").await.expect("a leaderboard");
     println!("a million players are sorted in {:.2?}", start.elapsed());
-    let each = |what: &str, call: &dyn Fn(&str)| {
+    let time_each = |what: &str, call: &dyn Fn(&str)| {
         let start = Instant::now();
         (0..100_000).for_each(|at| call(&players[at * 104_729 % players.len()]));
         println!("  {what}: {:.2?}", start.elapsed() / 100_000);
     };
-    each("place", &|player| drop(black_box(wins.place(player))));
-    each("around, 5 on each side", &|player| drop(black_box(wins.around(player, 5))));
-    each("hincrby, then place", &|player| {
-        measure::now(node.presence().hincrby("wins", player, 1)).expect("a write");
+    time_each("place", &|player| drop(black_box(wins.place(player))));
+    time_each("around, 5 on each side", &|player| drop(black_box(wins.around(player, 5))));
+    time_each("hincrby, then place", &|player| {
+        measure::expect_ready(node.presence().hincrby("wins", player, 1)).expect("a write");
         black_box(wins.place(player));
     });
 }

@@ -54,7 +54,7 @@ impl Cluster {
             // A node prints its first line when it is ready.
             BufReader::new(node.0.stdout.as_mut().unwrap()).read_line(&mut String::new()).unwrap();
         }
-        Self { nodes, client: Client::at(ports[0].parse().unwrap()) }
+        Self { nodes, client: Client::connect(ports[0].parse().unwrap()) }
     }
 
     /// Microseconds for which all threads of all nodes have run.
@@ -70,7 +70,7 @@ impl Cluster {
         let latency = |key: usize| {
             let line = command.replace('#', &key.to_string());
             let start = Instant::now();
-            let reply = self.client.ask(&line);
+            let reply = self.client.call(&line);
             assert!(!reply.starts_with('-') && reply != "$-1", "{line}: {reply}");
             start.elapsed().as_secs_f64() * 1e6
         };

@@ -15,7 +15,7 @@ use std::{fs, thread};
 
 use futures::future::join_all;
 use headcount::{Node, Presence as _};
-use measure::{MILLION, median, millions, now};
+use measure::{MILLION, expect_ready, median, millions_per_second};
 use tempfile::TempDir;
 
 const VALUE: [u8; 32] = [b'x'; 32];
@@ -35,27 +35,28 @@ async fn main() {
     println!("the data: {:.0} MB in the file, {} MB of keys and values", data / 1e6, key(0).len() + VALUE.len());
     println!("SET of a million keys    100,000/s: median ns, 99.9 % ns, longest us     peak, M/s   folder / data");
     for (name, node) in nodes.iter().cycle().take(6) {
-        let ([middle, high, longest], paced) = with_largest_size(directory.path(), || write_paced(node));
+        let ([p50, tail, longest], paced) = with_largest_size(directory.path(), || write_paced(node));
         let (peak, unpaced) = with_largest_size(directory.path(), || {
             let began = Instant::now();
             set(node, 0..5 * MILLION);
-            millions(5 * MILLION, began.elapsed())
+            millions_per_second(5 * MILLION, began.elapsed())
         });
         let has_file = node.save(1, Duration::from_mins(1)).await.is_ok();
         let sizes =
             if has_file { format!("{:.1}, at peak {:.1}", paced / data, unpaced / data) } else { String::new() };
-        println!("  {name:30} {middle:>12} {high:>10} {:>11} {peak:>13.2}   {sizes}", longest / 1000);
+        println!("  {name:30} {p50:>12} {tail:>10} {:>11} {peak:>13.2}   {sizes}", longest / 1000);
         thread::sleep(Duration::from_secs(2));
     }
-    let redis = redis().map_or_else(|| "needs redis-server and redis-benchmark".to_owned(), |it| format!("{it:.2}"));
+    let redis =
+        redis_rate().map_or_else(|| "needs redis-server and redis-benchmark".to_owned(), |it| format!("{it:.2}"));
     println!("  {:66} {redis:>13}", "Redis, appendfsync everysec, 50 connections, pipelines of 100");
     let [_, (_, node)] = nodes;
     for callers in [1, 64] {
-        println!("SET, then save(1), by {callers:2} callers: {:.0} per second", saves(&node, callers).await);
+        println!("SET, then save(1), by {callers:2} callers: {:.0} per second", save_rate(&node, callers).await);
     }
     restart(node, directory.path(), "a million").await;
     let node = start(Some(directory.path())).await;
-    (MILLION..10 * MILLION).for_each(|n| now(node.presence().set(key(n), VALUE)).expect("a write"));
+    (MILLION..10 * MILLION).for_each(|n| expect_ready(node.presence().set(key(n), VALUE)).expect("a write"));
     restart(node, directory.path(), "ten million").await;
 }
 
@@ -79,7 +80,7 @@ fn key(n: u64) -> String {
 
 fn set(node: &Node, writes: std::ops::Range<u64>) {
     let presence = node.presence();
-    writes.for_each(|n| now(presence.set(key(n % MILLION), VALUE)).expect("a write"));
+    writes.for_each(|n| expect_ready(presence.set(key(n % MILLION), VALUE)).expect("a write"));
 }
 
 /// Ten seconds of writes. Returns the nanoseconds of the median, of the 99.9th percentile and of the longest.
@@ -87,13 +88,13 @@ fn write_paced(node: &Node) -> [u128; 3] {
     let (presence, began) = (node.presence(), Instant::now());
     let write = |n| {
         thread::sleep(Duration::from_millis(n / BATCH).saturating_sub(began.elapsed()));
-        let (key, asked) = (key(n), Instant::now());
-        now(presence.set(key, VALUE)).expect("a write");
-        asked.elapsed().as_nanos()
+        let (key, sent) = (key(n), Instant::now());
+        expect_ready(presence.set(key, VALUE)).expect("a write");
+        sent.elapsed().as_nanos()
     };
     let mut times: Vec<u128> = (0..MILLION).map(write).collect();
     times.sort_unstable();
-    [times.len() / 2, times.len() / 1000 * 999, times.len() - 1].map(|place| times[place])
+    [times.len() / 2, times.len() / 1000 * 999, times.len() - 1].map(|index| times[index])
 }
 
 /// Runs `work`, and returns its result and the peak size of the node's directory in bytes.
@@ -109,7 +110,7 @@ fn with_largest_size<T: Send>(directory: &Path, work: impl FnOnce() -> T + Send)
     })
 }
 
-async fn saves(node: &Node, callers: u64) -> f64 {
+async fn save_rate(node: &Node, callers: u64) -> f64 {
     let began = Instant::now();
     let caller = async |_| {
         for n in 0..500 {
@@ -122,8 +123,8 @@ async fn saves(node: &Node, callers: u64) -> f64 {
 }
 
 /// Three starts, with journals of different lengths.
-async fn restart(mut node: Node, directory: &Path, rows: &str) {
-    print!("startup with {rows} keys:");
+async fn restart(mut node: Node, directory: &Path, label: &str) {
+    print!("startup with {label} keys:");
     for _ in 0..3 {
         set(&node, 0..MILLION / 8);
         node.leave().await;
@@ -138,7 +139,7 @@ async fn restart(mut node: Node, directory: &Path, rows: &str) {
 }
 
 /// Millions of writes a second.
-fn redis() -> Option<f64> {
+fn redis_rate() -> Option<f64> {
     let (directory, addr) = (directory(), TcpListener::bind("127.0.0.1:0").ok()?.local_addr().ok()?);
     let settings = format!("--bind 127.0.0.1 --port {} --appendonly yes --appendfsync everysec --save ", addr.port());
     let mut server = Command::new("redis-server");

@@ -16,13 +16,13 @@ use headcount::{ClusterKey, Event, Node, Presence};
 use headcount_cluster::{Incarnation, Member, NodeId, WallMs};
 use headcount_presence::core::State;
 use headcount_presence::{Limits, Owner};
-use measure::{MILLION, ROUNDS, median, millions, now};
+use measure::{MILLION, ROUNDS, expect_ready, median, millions_per_second};
 
 /// Operations in a round.
-const ROUND: u64 = 200_000;
+const OPS_PER_ROUND: u64 = 200_000;
 
 fn main() {
-    println!("headcount: {ROUND} operations per round, median of {ROUNDS} rounds\n");
+    println!("headcount: {OPS_PER_ROUND} operations per round, median of {ROUNDS} rounds\n");
     repair();
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
@@ -47,7 +47,7 @@ fn member(index: u64) -> Member {
 }
 
 /// Exchanges frames between two linked cores until both are idle. Returns the number of bytes exchanged.
-fn converse(a: &mut State, b: &mut State, now: WallMs) -> usize {
+fn exchange_frames(a: &mut State, b: &mut State, now: WallMs) -> usize {
     let mut bytes = 0;
     loop {
         let before = bytes;
@@ -87,7 +87,7 @@ fn repair() {
     }
     link(&mut a, &mut b, now);
     let start = Instant::now();
-    let bytes = converse(&mut a, &mut b, now);
+    let bytes = exchange_frames(&mut a, &mut b, now);
     let copy = start.elapsed();
     assert_eq!(a.digest(), b.digest());
     println!("catch-up between two protocol cores, without a network");
@@ -100,7 +100,7 @@ fn repair() {
     }
     let start = Instant::now();
     link(&mut a, &mut b, now);
-    let bytes = converse(&mut a, &mut b, now);
+    let bytes = exchange_frames(&mut a, &mut b, now);
     let repaired = start.elapsed();
     println!(
         "  a hundred missed writes among them        {:>12} bytes  {:>9.2} ms\n",
@@ -126,8 +126,8 @@ async fn between_two_nodes(key: Option<&ClusterKey>) {
         .map(|n| {
             let value = n.to_string();
             let start = Instant::now();
-            now(on_a.set("probe", &value)).expect("a write");
-            while now(on_b.get("probe")).expect("a read").as_deref() != Some(value.as_bytes()) {
+            expect_ready(on_a.set("probe", &value)).expect("a write");
+            while expect_ready(on_b.get("probe")).expect("a read").as_deref() != Some(value.as_bytes()) {
                 std::thread::yield_now();
             }
             start.elapsed()
@@ -142,8 +142,8 @@ async fn between_two_nodes(key: Option<&ClusterKey>) {
     );
 
     let mut subscription = on_b.subscribe("chat").await.expect("a subscription");
-    let heard = Arc::new(AtomicU64::new(0));
-    let counter = Arc::clone(&heard);
+    let received = Arc::new(AtomicU64::new(0));
+    let counter = Arc::clone(&received);
     let listener = tokio::spawn(async move {
         while let Some(event) = subscription.recv().await {
             if let Event::Message { .. } = event {
@@ -154,31 +154,31 @@ async fn between_two_nodes(key: Option<&ClusterKey>) {
     let payload = [7_u8; 128];
     let rates = (0..ROUNDS)
         .map(|_| {
-            let before = heard.load(Ordering::Relaxed);
+            let before = received.load(Ordering::Relaxed);
             let start = Instant::now();
-            for n in 0..ROUND {
-                now(on_a.publish("chat", &payload)).expect("a publish");
-                while n > 32_768 && before + n - 32_768 > heard.load(Ordering::Relaxed) {
+            for n in 0..OPS_PER_ROUND {
+                expect_ready(on_a.publish("chat", &payload)).expect("a publish");
+                while n > 32_768 && before + n - 32_768 > received.load(Ordering::Relaxed) {
                     std::thread::yield_now();
                 }
             }
-            while heard.load(Ordering::Relaxed) < before + ROUND {
+            while received.load(Ordering::Relaxed) < before + OPS_PER_ROUND {
                 std::thread::yield_now();
             }
-            millions(ROUND, start.elapsed())
+            millions_per_second(OPS_PER_ROUND, start.elapsed())
         })
         .collect();
     println!("  messages of 128 bytes from A to B     {:>7.2} million per second", median(rates));
     let writes = (0..ROUNDS)
         .map(|_| {
             let start = Instant::now();
-            for n in 0..ROUND {
-                now(on_a.hset("rooms", &name(n), "lobby")).expect("a write");
+            for n in 0..OPS_PER_ROUND {
+                expect_ready(on_a.hset("rooms", &name(n), "lobby")).expect("a write");
             }
             while a.stats().presence.unconfirmed_ops > 0 {
                 std::thread::yield_now();
             }
-            millions(ROUND, start.elapsed())
+            millions_per_second(OPS_PER_ROUND, start.elapsed())
         })
         .collect();
     println!("  hset on A, replicated and confirmed   {:>7.2} million per second\n", median(writes));
@@ -191,7 +191,7 @@ async fn joiner() {
     let a = start("a", None, None).await;
     let presence = a.presence();
     for n in 0..MILLION {
-        now(presence.sadd(&format!("set-{}", n % 1000), &n.to_string())).expect("a write");
+        expect_ready(presence.sadd(&format!("set-{}", n % 1000), &n.to_string())).expect("a write");
     }
     let begin = Instant::now();
     let b = start("b", Some(&a), None).await;

@@ -16,13 +16,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 /// Sequential requests in a round.
-const ALONE: usize = 5_000;
+const SEQUENTIAL_REQUESTS: usize = 5_000;
 
 /// Tasks that send requests concurrently.
 const TASKS: usize = 64;
 
 /// Requests from each task in a round.
-const EACH: usize = 2_000;
+const REQUESTS_PER_TASK: usize = 2_000;
 
 /// The payload of both the request and the reply.
 const PAYLOAD: &[u8; 32] = &[7; 32];
@@ -32,24 +32,25 @@ fn main() {
     runtime.expect("a runtime").block_on(async {
         println!("request and reply of {} bytes on loopback, median of {ROUNDS} rounds", PAYLOAD.len());
         println!("  one at a time                                      median   99th percentile");
-        let mut echo = echo().await;
-        line("bare TCP echo, both ends on one runtime", async || exchange(&mut echo).await).await;
+        let mut echo = connect_echo().await;
+        print_latency("bare TCP echo, both ends on one runtime", async || exchange(&mut echo).await).await;
 
         let (a, b) = two_nodes().await;
-        let _serving = b.requests().serve_bytes("echo", async |asked: Asked<Bytes>| asked.value).await.expect("served");
-        let _own = a.requests().serve_bytes("echo", async |asked: Asked<Bytes>| asked.value).await.expect("served");
+        let _serving =
+            b.requests().serve_bytes("echo", async |request: Asked<Bytes>| request.value).await.expect("served");
+        let _own = a.requests().serve_bytes("echo", async |request: Asked<Bytes>| request.value).await.expect("served");
         let requests = a.requests();
-        line("ask_bytes, another node", async || ask(&requests, "b").await).await;
-        line("ask_bytes, the local node", async || ask(&requests, "a").await).await;
-        let (here, mut answers) = (a.presence(), a.presence().subscribe("back").await.expect("a subscription"));
+        print_latency("ask_bytes, another node", async || ask(&requests, "b").await).await;
+        print_latency("ask_bytes, the local node", async || ask(&requests, "a").await).await;
+        let (presence, mut replies) = (a.presence(), a.presence().subscribe("back").await.expect("a subscription"));
         publish_back(&b).await;
-        line("publish, round trip", async || {
-            here.publish("there", PAYLOAD).await.expect("a message");
-            answers.recv().await;
+        print_latency("publish, round trip", async || {
+            presence.publish("there", PAYLOAD).await.expect("a message");
+            replies.recv().await;
         })
         .await;
         println!("  from {TASKS} tasks, per second");
-        println!("    ask_bytes, another node                   {:>12.0}", median(at_once(&requests).await));
+        println!("    ask_bytes, another node                   {:>12.0}", median(concurrent_rates(&requests).await));
         a.leave().await;
         b.leave().await;
     });
@@ -75,15 +76,15 @@ async fn ask(requests: &Requests, node: &str) {
 }
 
 /// A connection to a TCP echo task.
-async fn echo() -> TcpStream {
+async fn connect_echo() -> TcpStream {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("its address");
     tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.expect("a connection");
         stream.set_nodelay(true).expect("a socket");
-        let mut heard = *PAYLOAD;
-        while stream.read_exact(&mut heard).await.is_ok() {
-            stream.write_all(&heard).await.expect("an open connection");
+        let mut received = *PAYLOAD;
+        while stream.read_exact(&mut received).await.is_ok() {
+            stream.write_all(&received).await.expect("an open connection");
         }
     });
     let stream = TcpStream::connect(address).await.expect("a connection");
@@ -92,31 +93,31 @@ async fn echo() -> TcpStream {
 }
 
 async fn exchange(stream: &mut TcpStream) {
-    let mut heard = [0; PAYLOAD.len()];
+    let mut received = [0; PAYLOAD.len()];
     stream.write_all(PAYLOAD).await.expect("an open connection");
-    stream.read_exact(&mut heard).await.expect("an echo");
+    stream.read_exact(&mut received).await.expect("an echo");
 }
 
 /// Measures and prints the latency of sequential calls.
-async fn line(what: &str, mut once: impl AsyncFnMut()) {
+async fn print_latency(what: &str, mut once: impl AsyncFnMut()) {
     let (mut medians, mut worst) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
-        let mut delays = Vec::with_capacity(ALONE);
-        for _ in 0..ALONE {
+        let mut delays = Vec::with_capacity(SEQUENTIAL_REQUESTS);
+        for _ in 0..SEQUENTIAL_REQUESTS {
             let start = Instant::now();
             once().await;
             delays.push(start.elapsed());
         }
         delays.sort();
         let micros = |delay: Duration| delay.as_secs_f64() * 1e6;
-        medians.push(micros(delays[ALONE / 2]));
-        worst.push(micros(delays[ALONE * 99 / 100]));
+        medians.push(micros(delays[SEQUENTIAL_REQUESTS / 2]));
+        worst.push(micros(delays[SEQUENTIAL_REQUESTS * 99 / 100]));
     }
     println!("    {what:<45} {:>8.0} us {:>12.0} us", median(medians), median(worst));
 }
 
 /// Requests a second, by round.
-async fn at_once(requests: &Requests) -> Vec<f64> {
+async fn concurrent_rates(requests: &Requests) -> Vec<f64> {
     let mut rates = Vec::new();
     for _ in 0..ROUNDS {
         let start = Instant::now();
@@ -124,7 +125,7 @@ async fn at_once(requests: &Requests) -> Vec<f64> {
             .map(|_| {
                 let requests = requests.clone();
                 tokio::spawn(async move {
-                    for _ in 0..EACH {
+                    for _ in 0..REQUESTS_PER_TASK {
                         ask(&requests, "b").await;
                     }
                 })
@@ -133,7 +134,7 @@ async fn at_once(requests: &Requests) -> Vec<f64> {
         for task in tasks {
             task.await.expect("a task that ends");
         }
-        rates.push((TASKS * EACH) as f64 / start.elapsed().as_secs_f64());
+        rates.push((TASKS * REQUESTS_PER_TASK) as f64 / start.elapsed().as_secs_f64());
     }
     rates
 }

@@ -21,10 +21,10 @@ use crate::competitor::{Competitor, Unavailable};
 use crate::measure::median;
 use crate::ports::free_port;
 
-const TURNS: usize = 3;
+const ROUNDS: usize = 3;
 
 /// A command, and the number of subscribers to its channel. `__rand_int__` takes 10,000 values.
-const ROWS: [(&str, usize); 10] = [
+const WORKLOADS: [(&str, usize); 10] = [
     ("SET key:__rand_int__ xxx", 0),
     ("GET key:__rand_int__", 0),
     ("INCR counter:__rand_int__", 0),
@@ -47,8 +47,8 @@ impl Server {
     fn redis() -> Result<Self, Unavailable> {
         let (port, mut command) = (free_port(), Command::new("redis-server"));
         command.args(["--bind", "127.0.0.1", "--save", "", "--loglevel", "warning", "--port", &port.to_string()]);
-        let process = Competitor::start(&mut command).map_err(Unavailable::running("redis-server", "redis-server"))?;
-        Ok(Self { processes: vec![process], ports: vec![port] }.ready())
+        let process = Competitor::start(&mut command).map_err(Unavailable::on_spawn("redis-server", "redis-server"))?;
+        Ok(Self { processes: vec![process], ports: vec![port] }.wait_until_ready())
     }
 
     fn nodes(count: usize) -> Self {
@@ -60,14 +60,14 @@ impl Server {
             command.args(["--seeds", &listens.join(","), "--fleet-size", &count.to_string()]);
             Competitor::start(command.args(["--resp-listen", &format!("127.0.0.1:{port}")])).expect("the program runs")
         };
-        Self { processes: listens.iter().zip(&ports).enumerate().map(start).collect(), ports }.ready()
+        Self { processes: listens.iter().zip(&ports).enumerate().map(start).collect(), ports }.wait_until_ready()
     }
 
-    fn ready(self) -> Self {
+    fn wait_until_ready(self) -> Self {
         for port in &self.ports {
             let is_ready = |_: &u32| {
                 std::thread::sleep(Duration::from_millis(20));
-                ask(*port, "DBSIZE").is_ok_and(|(_, first)| first == b':')
+                send_command(*port, "DBSIZE").is_ok_and(|(_, first)| first == b':')
             };
             (0..3000).find(is_ready).expect("the server becomes ready");
         }
@@ -75,7 +75,7 @@ impl Server {
     }
 
     /// The CPU time of all threads, in microseconds.
-    fn processor_us(&self) -> f64 {
+    fn cpu_micros(&self) -> f64 {
         let threads = |process: &Competitor| std::fs::read_dir(format!("/proc/{}/task", process.0.id()));
         let threads = self.processes.iter().flat_map(|process| threads(process).expect("this needs Linux")).flatten();
         let stats = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("schedstat")).ok());
@@ -85,7 +85,7 @@ impl Server {
     /// Microseconds of processor time for a command, and thousands of commands a second.
     fn measure(&self, command: &str, subscribers: usize, depth: usize) -> Result<[f64; 2], Unavailable> {
         let last = self.ports[self.ports.len() - 1];
-        let subscribe = |_| ask(last, "SUBSCRIBE news").expect("a subscription").0;
+        let subscribe = |_| send_command(last, "SUBSCRIBE news").expect("a subscription").0;
         let subscribers: Vec<TcpStream> = (0..subscribers).map(subscribe).collect();
         let count = if depth == 1 { 50_000 } else { 400_000 };
         let mut load = Command::new("redis-benchmark");
@@ -95,13 +95,13 @@ impl Server {
             for mut subscriber in &subscribers {
                 scope.spawn(move || io::copy(&mut subscriber, &mut io::sink()));
             }
-            let (before, start) = (self.processor_us(), Instant::now());
+            let (before, start) = (self.cpu_micros(), Instant::now());
             let output = load.output();
-            let (used, elapsed) = (self.processor_us() - before, start.elapsed());
+            let (used, elapsed) = (self.cpu_micros() - before, start.elapsed());
             for subscriber in &subscribers {
                 subscriber.shutdown(Shutdown::Both).expect("no subscriber was disconnected");
             }
-            if !output.map_err(Unavailable::running("redis-benchmark", "redis-tools"))?.status.success() {
+            if !output.map_err(Unavailable::on_spawn("redis-benchmark", "redis-tools"))?.status.success() {
                 return Err(Unavailable::Failed("redis-benchmark", format!("{command} got an error")));
             }
             Ok([used / f64::from(count), f64::from(count) / elapsed.as_secs_f64() / 1e3])
@@ -110,7 +110,7 @@ impl Server {
 }
 
 /// A connection, and the first byte of the reply to its command.
-fn ask(port: u16, line: &str) -> io::Result<(TcpStream, u8)> {
+fn send_command(port: u16, line: &str) -> io::Result<(TcpStream, u8)> {
     let (mut stream, mut first) = (TcpStream::connect((Ipv4Addr::LOCALHOST, port))?, [0]);
     stream.write_all(format!("{line}\r\n").as_bytes())?;
     stream.read_exact(&mut first)?;
@@ -118,7 +118,7 @@ fn ask(port: u16, line: &str) -> io::Result<(TcpStream, u8)> {
 }
 
 fn compare() -> Result<(), Unavailable> {
-    let chosen = std::env::args().skip(1).find(|arg| !arg.starts_with('-'));
+    let filter = std::env::args().skip(1).find(|arg| !arg.starts_with('-'));
     let servers = [Server::redis()?, Server::nodes(1), Server::nodes(3)];
     for depth in [16, 1] {
         println!("\n50 connections, pipelines of {depth}: CPU us per command; thousand commands per second");
@@ -126,21 +126,26 @@ fn compare() -> Result<(), Unavailable> {
             "{:<12}{:>8}{:>8}{:>8}{:>8}  |{:>8}{:>8}{:>8}",
             "", "Redis", "1 node", "ratio", "3 nodes", "Redis", "1 node", "3 nodes"
         );
-        for (command, subscribers) in ROWS {
+        for (command, subscribers) in WORKLOADS {
             let name = command.split(' ').next().unwrap_or_default();
-            if chosen.as_ref().is_some_and(|chosen| !chosen.contains(name)) {
+            if filter.as_ref().is_some_and(|filter| !filter.contains(name)) {
                 continue;
             }
-            let mut taken = [(); 3].map(|()| Vec::new());
-            for turn in 0..TURNS * servers.len() {
-                taken[turn % servers.len()].push(servers[turn % servers.len()].measure(command, subscribers, depth)?);
+            let mut samples = [(); 3].map(|()| Vec::new());
+            for round in 0..ROUNDS * servers.len() {
+                samples[round % servers.len()].push(servers[round % servers.len()].measure(
+                    command,
+                    subscribers,
+                    depth,
+                )?);
             }
-            let middle = |figure: usize| taken.each_ref().map(|all| median(all.iter().map(|it| it[figure]).collect()));
-            let ([redis, one, three], [of_redis, of_one, of_three]) = (middle(0), middle(1));
+            let medians =
+                |metric: usize| samples.each_ref().map(|all| median(all.iter().map(|it| it[metric]).collect()));
+            let ([redis, one, three], [redis_rate, one_rate, three_rate]) = (medians(0), medians(1));
             let name = if name == "PUBLISH" { format!("{name} {subscribers}") } else { name.to_owned() };
             let ratio = one / redis;
             println!(
-                "{name:<12}{redis:>8.2}{one:>8.2}{ratio:>8.2}{three:>8.2}  |{of_redis:>8.0}{of_one:>8.0}{of_three:>8.0}"
+                "{name:<12}{redis:>8.2}{one:>8.2}{ratio:>8.2}{three:>8.2}  |{redis_rate:>8.0}{one_rate:>8.0}{three_rate:>8.0}"
             );
         }
     }

@@ -25,7 +25,7 @@ use server::Server;
 const SOCKETS: usize = 10_000;
 
 /// Sockets that connect at once.
-const AT_ONCE: usize = 500;
+const CONNECT_BATCH: usize = 500;
 
 /// Joins, each with its leave, in a round.
 const JOINS: usize = 2_000;
@@ -68,11 +68,11 @@ async fn measure(name: &str, rooms: &[Rooms]) {
     let begin = Instant::now();
     let mut crowd = Vec::new();
     for (node, rooms) in rooms.iter().enumerate() {
-        for first in (0..SOCKETS).step_by(AT_ONCE) {
-            crowd.extend(join_all((first..first + AT_ONCE).map(|n| connect(rooms, format!("{node}-{n}")))).await);
+        for first in (0..SOCKETS).step_by(CONNECT_BATCH) {
+            crowd.extend(join_all((first..first + CONNECT_BATCH).map(|n| connect(rooms, format!("{node}-{n}")))).await);
         }
     }
-    line("sockets that connect and join, per second", crowd.len() as f64 / begin.elapsed().as_secs_f64());
+    print_result("sockets that connect and join, per second", crowd.len() as f64 / begin.elapsed().as_secs_f64());
     for one in rooms {
         while one.size("crowd").await.expect("a size") < crowd.len() {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -88,7 +88,7 @@ async fn measure(name: &str, rooms: &[Rooms]) {
         }
         rounds.push(begin.elapsed().as_secs_f64() * 1e3);
     }
-    line("broadcast until all sockets have it, ms", median(rounds));
+    print_result("broadcast until all sockets have it, ms", median(rounds));
 
     let mut rounds = Vec::new();
     for _ in 0..ROUNDS {
@@ -99,7 +99,7 @@ async fn measure(name: &str, rooms: &[Rooms]) {
         }
         rounds.push(2.0 * JOINS as f64 / begin.elapsed().as_secs_f64());
     }
-    line("joins and leaves of one socket, per second", median(rounds));
+    print_result("joins and leaves of one socket, per second", median(rounds));
 
     let mut rounds = Vec::new();
     for _ in 0..ROUNDS {
@@ -108,7 +108,7 @@ async fn measure(name: &str, rooms: &[Rooms]) {
         assert_eq!(sockets.len(), crowd.len());
         rounds.push(begin.elapsed().as_secs_f64() * 1e3);
     }
-    line("fetch_sockets of all, ms", median(rounds));
+    print_result("fetch_sockets of all, ms", median(rounds));
 }
 
 async fn connect(rooms: &Rooms, id: String) -> Socket {
@@ -117,6 +117,6 @@ async fn connect(rooms: &Rooms, id: String) -> Socket {
     socket
 }
 
-fn line(what: &str, figure: f64) {
-    println!("    {what:<45} {figure:>12.1}");
+fn print_result(what: &str, value: f64) {
+    println!("    {what:<45} {value:>12.1}");
 }

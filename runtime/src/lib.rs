@@ -172,7 +172,7 @@ pub mod backend {
 
 #[doc(hidden)] // for the simulations
 pub mod disk {
-    pub use crate::persistence::{DiskError, Folder, Step, Which};
+    pub use crate::persistence::{DiskError, DiskStorage, FileKind, StorageOp};
 }
 
 pub use bytes::Bytes;

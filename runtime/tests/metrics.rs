@@ -8,7 +8,7 @@ use headcount::{Node, Presence as _};
 use metrics_util::debugging::{DebugValue, DebuggingRecorder, Snapshotter};
 
 /// The current value of each metric, keyed by name and labels in Prometheus style.
-fn heard(snapshotter: &Snapshotter) -> BTreeMap<String, f64> {
+fn current_metrics(snapshotter: &Snapshotter) -> BTreeMap<String, f64> {
     let all = snapshotter.snapshot().into_vec().into_iter();
     all.map(|(key, _, help, value)| {
         assert!(help.is_some(), "{key:?}");
@@ -34,11 +34,11 @@ async fn the_facade_receives_metrics_and_the_departure_of_a_member() {
         Node::builder("second").listen("127.0.0.1:0").seeds([first.me().addr.to_string()]).start().await.unwrap();
     second.ready().await.unwrap();
     second.presence().sadd("lobby", ["ann", "bob"]).await.unwrap();
-    let until = async |is_right: &dyn Fn(&BTreeMap<String, f64>) -> bool| {
-        let mut now = heard(&snapshotter);
-        while !is_right(&now) {
+    let until = async |condition: &dyn Fn(&BTreeMap<String, f64>) -> bool| {
+        let mut now = current_metrics(&snapshotter);
+        while !condition(&now) {
             tokio::time::sleep(Duration::from_millis(50)).await;
-            now = heard(&snapshotter);
+            now = current_metrics(&snapshotter);
         }
     };
     let wait = async {

@@ -19,14 +19,14 @@ struct Source {
     path: PathBuf,
     text: String,
     bytes: Vec<u8>,
-    places: Vec<usize>,
+    offsets: Vec<usize>,
 }
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let done = match &arguments[..] {
         [tree] => check(Path::new(tree)),
-        [tree, mutant] => make(Path::new(tree), mutant),
+        [tree, mutant] => apply(Path::new(tree), mutant),
         _ => Err("usage: mutate TREE [MUTANT]".to_owned()),
     };
     done.map_or_else(
@@ -49,19 +49,19 @@ fn check(tree: &Path) -> Result<(), String> {
     if broken.is_empty() { Ok(()) } else { Err(broken.join("\n")) }
 }
 
-fn make(tree: &Path, mutant: &str) -> Result<(), String> {
+fn apply(tree: &Path, mutant: &str) -> Result<(), String> {
     let mut sources = sources(tree)?;
     let mut replacements =
         replacements(&tree.join("simulations/mutants").join(mutant).with_extension("txt"), &sources)?;
     // Replace from the end, so that earlier offsets stay valid.
-    replacements.sort_by_key(|(_, place, _)| std::cmp::Reverse(place.start));
-    for (at, place, new) in replacements {
-        let Source { path, text, .. } = &mut sources[at];
-        let kept = path.with_extension("rs.true");
-        if !kept.exists() {
-            fs::write(&kept, &*text).map_err(|error| error.to_string())?;
+    replacements.sort_by_key(|(_, range, _)| std::cmp::Reverse(range.start));
+    for (index, range, new) in replacements {
+        let Source { path, text, .. } = &mut sources[index];
+        let backup = path.with_extension("rs.true");
+        if !backup.exists() {
+            fs::write(&backup, &*text).map_err(|error| error.to_string())?;
         }
-        text.replace_range(place, &new);
+        text.replace_range(range, &new);
         fs::write(&*path, &*text).map_err(|error| error.to_string())?;
     }
     Ok(())
@@ -91,8 +91,8 @@ fn sources(tree: &Path) -> Result<Vec<Source>, String> {
 impl Source {
     fn new(path: PathBuf, text: String) -> Self {
         let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-        let (places, bytes) = code.bytes().enumerate().filter(|(_, byte)| !byte.is_ascii_whitespace()).unzip();
-        Self { path, text, bytes, places }
+        let (offsets, bytes) = code.bytes().enumerate().filter(|(_, byte)| !byte.is_ascii_whitespace()).unzip();
+        Self { path, text, bytes, offsets }
     }
 }
 
@@ -103,8 +103,8 @@ fn replacements(mutant: &Path, sources: &[Source]) -> Result<Vec<(usize, Range<u
     let mut replacements = Vec::new();
     for part in text.split("\nreplace\n").skip(1) {
         let (old, new) = part.split_once("\nby\n").ok_or(format!("{name}: a `replace` has no `by`"))?;
-        let (at, place) = find(sources, old).map_err(|error| format!("{name}: {error}"))?;
-        replacements.push((at, place, new.to_owned()));
+        let (index, range) = find(sources, old).map_err(|error| format!("{name}: {error}"))?;
+        replacements.push((index, range, new.to_owned()));
     }
     if replacements.is_empty() { Err(format!("{name} replaces nothing")) } else { Ok(replacements) }
 }
@@ -114,13 +114,13 @@ fn find(sources: &[Source], old: &str) -> Result<(usize, Range<usize>), String> 
     let wanted: Vec<u8> = old.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
     let Some(first) = wanted.first() else { return Err("it replaces an empty text".to_owned()) };
     let mut found = Vec::new();
-    for (at, Source { bytes, places, .. }) in sources.iter().enumerate() {
+    for (index, Source { bytes, offsets, .. }) in sources.iter().enumerate() {
         let starts = bytes.iter().enumerate().filter(|(_, byte)| *byte == first).map(|(start, _)| start);
         let matching = starts.filter(|start| bytes[*start..].starts_with(&wanted));
-        found.extend(matching.map(|start| (at, places[start]..places[start + wanted.len() - 1] + 1)));
+        found.extend(matching.map(|start| (index, offsets[start]..offsets[start + wanted.len() - 1] + 1)));
     }
     match &found[..] {
-        [place] => Ok(place.clone()),
-        places => Err(format!("this has to occur once in the sources, and occurs {} times:\n{old}", places.len())),
+        [range] => Ok(range.clone()),
+        offsets => Err(format!("this has to occur once in the sources, and occurs {} times:\n{old}", offsets.len())),
     }
 }

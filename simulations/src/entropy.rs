@@ -12,6 +12,10 @@
 
 use std::cell::Cell;
 
+// Names used by releases up to 0.1.2.
+#[doc(hidden)]
+pub use self::seed_thread as arm;
+
 thread_local! {
     /// The state of this thread's random stream. It has no initializer or destructor to run, so it can be read at any
     /// time.
@@ -27,7 +31,7 @@ pub fn derive(seed: u64, purpose: u64) -> u64 {
 ///
 /// # Panics
 /// If `getrandom` does not resolve to the definition in this crate, because runs would then not be reproducible.
-pub fn arm(seed: u64) {
+pub fn seed_thread(seed: u64) {
     assert!(is_interposed(), "`getrandom` is not overridden: simulations need Linux and a dynamic loader");
     STREAM.set(Some(seed));
 }
@@ -65,8 +69,8 @@ mod symbol {
             let count = (length - written).min(size_of::<u64>());
             // SAFETY: `written + count <= length`, and the caller guarantees `length` writable bytes.
             unsafe {
-                let place = buffer.cast::<u8>().add(written);
-                std::ptr::copy_nonoverlapping(bits.to_le_bytes().as_ptr(), place, count);
+                let target = buffer.cast::<u8>().add(written);
+                std::ptr::copy_nonoverlapping(bits.to_le_bytes().as_ptr(), target, count);
             }
             written += count;
         }
@@ -99,10 +103,10 @@ mod tests {
 
     use super::*;
 
-    fn draws(seed: Option<u64>) -> [u64; 3] {
+    fn random_values(seed: Option<u64>) -> [u64; 3] {
         let thread = thread::spawn(move || {
             if let Some(seed) = seed {
-                arm(seed);
+                seed_thread(seed);
             }
             // A thread's second map has different keys, which are derived from those of the first.
             [RandomState::new().hash_one(1), RandomState::new().hash_one(1), next().unwrap_or_default()]
@@ -112,13 +116,13 @@ mod tests {
 
     #[test]
     fn hash_map_keys_are_derived_from_the_seed() {
-        assert_eq!(draws(Some(7)), draws(Some(7)));
-        assert_ne!(draws(Some(7)), draws(Some(8)));
+        assert_eq!(random_values(Some(7)), random_values(Some(7)));
+        assert_ne!(random_values(Some(7)), random_values(Some(8)));
     }
 
     #[test]
     fn an_unseeded_thread_gets_system_randomness() {
-        assert_ne!(draws(None), draws(None));
+        assert_ne!(random_values(None), random_values(None));
     }
 
     #[test]

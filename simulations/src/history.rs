@@ -11,8 +11,15 @@ use bytes::Bytes;
 use headcount::{Error, Event, MemberState, Reply, Stats};
 use headcount_cluster::Origin;
 
-use crate::plan::{Ask, FaultKind, Plan};
-use crate::stage::Carried;
+use crate::plan::{ClientRequest, FaultKind, Plan};
+use crate::stage::Traffic;
+
+// Names used by releases up to 0.1.2.
+#[doc(hidden)]
+pub use self::{
+    FINAL_SAMPLE_LEAD_MS as BEFORE_THE_END_MS, KeyContents as Shown, NodeSample as Seen, ProcessEnd as End,
+    ReadyRecord as Readied, ReceivedEvent as Heard, RequestRecord as Asked, WatchedCopy as Copied,
+};
 
 /// A version vector: the highest sequence number that a node has applied from each origin.
 pub type Vector = BTreeMap<Origin, u64>;
@@ -21,7 +28,7 @@ pub type Vector = BTreeMap<Origin, u64>;
 pub const PRESENCE_PREFIX: &str = "headcount:presence:";
 
 /// How long before the end of a run all keys are first sampled, in milliseconds.
-pub const BEFORE_THE_END_MS: u64 = 2_000;
+pub const FINAL_SAMPLE_LEAD_MS: u64 = 2_000;
 
 /// A plan and the record of its execution.
 #[derive(Debug, Clone)]
@@ -29,15 +36,15 @@ pub struct History {
     /// The plan.
     pub plan: Plan,
     /// The clients' requests, in the order in which they were made.
-    pub asked: Vec<Asked>,
+    pub asked: Vec<RequestRecord>,
     /// The events that subscribers received, in the order of delivery for each subscriber.
-    pub heard: Vec<Heard>,
+    pub heard: Vec<ReceivedEvent>,
     /// The final copies held by the watchers of keys and topics.
-    pub copied: Vec<Copied>,
+    pub copied: Vec<WatchedCopy>,
     /// The processes that ran.
     pub processes: Vec<Process>,
     /// The version vector of each process when it became ready.
-    pub readied: Vec<Readied>,
+    pub readied: Vec<ReadyRecord>,
     /// Samples of all nodes, taken at regular intervals and after each fault.
     pub samples: Vec<Sample>,
     /// When the remaining faults were healed.
@@ -45,14 +52,14 @@ pub struct History {
     /// How often each kind of fault took effect.
     pub occurred: BTreeMap<FaultKind, u64>,
     /// The total traffic between nodes.
-    pub carried: Carried,
+    pub carried: Traffic,
     /// The hash of the world's trace.
     pub trace_hash: u64,
 }
 
 /// A client's request and its outcome.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Asked {
+pub struct RequestRecord {
     /// The client.
     pub client: u32,
     /// The node.
@@ -60,7 +67,7 @@ pub struct Asked {
     /// The process that received the request, or `None` if no process was running on the node.
     pub process: Option<Origin>,
     /// The request.
-    pub ask: Ask,
+    pub ask: ClientRequest,
     /// When the request was made.
     pub at: u64,
     /// When the node began to execute it, which is later than `at` if the node was paused. `None` if it never did.
@@ -86,9 +93,9 @@ pub struct Asked {
     pub given_up: Option<u64>,
 }
 
-impl Asked {
+impl RequestRecord {
     /// Creates the record of a request that no process has received.
-    pub fn of_nobody(client: u32, node: usize, ask: &Ask, at: u64) -> Self {
+    pub fn of_nobody(client: u32, node: usize, ask: &ClientRequest, at: u64) -> Self {
         Self {
             client,
             node,
@@ -123,7 +130,7 @@ impl Asked {
 
 /// An event that a subscriber received.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Heard {
+pub struct ReceivedEvent {
     /// The client.
     pub client: u32,
     /// The node.
@@ -148,7 +155,7 @@ pub struct Heard {
 
 /// A watcher's copy of a key, built from change notifications.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Copied {
+pub struct WatchedCopy {
     /// The client.
     pub client: u32,
     /// The node.
@@ -158,7 +165,7 @@ pub struct Copied {
     /// The key. For a topic, this is the key that stores its presences.
     pub key: String,
     /// The key's contents according to the notifications. List elements are sorted by their bytes.
-    pub known: Shown,
+    pub known: KeyContents,
     /// How often the watcher received a gap and rebuilt its copy.
     pub gaps: u64,
     /// The time and description of the first notification that was inconsistent with the copy.
@@ -175,12 +182,12 @@ pub struct Process {
     /// When it started.
     pub from: u64,
     /// When and how it ended, or `None` if it ran until the end.
-    pub until: Option<(u64, End)>,
+    pub until: Option<(u64, ProcessEnd)>,
 }
 
 /// The moment at which a process became ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Readied {
+pub struct ReadyRecord {
     /// Its origin.
     pub origin: Origin,
     /// When it became ready.
@@ -191,7 +198,7 @@ pub struct Readied {
 
 /// How a process ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum End {
+pub enum ProcessEnd {
     /// It crashed or lost power.
     Died,
     /// It left gracefully.
@@ -206,9 +213,9 @@ pub struct Sample {
     /// When the sample was taken.
     pub at: u64,
     /// The state of each node, or `None` if no process is running on it.
-    pub nodes: Vec<Option<Seen>>,
+    pub nodes: Vec<Option<NodeSample>>,
     /// The total traffic between nodes so far.
-    pub carried: Carried,
+    pub carried: Traffic,
     /// How many snapshot transfers faults have interrupted so far. The plan does not determine when that happens.
     pub broken_snapshots: u64,
 }
@@ -217,7 +224,7 @@ pub struct Sample {
 #[derive(Debug, Clone, PartialEq)]
 // The flags are independent: a ready node can also be paused, load a snapshot and retain dead origins.
 #[allow(clippy::struct_excessive_bools)]
-pub struct Seen {
+pub struct NodeSample {
     /// Its origin.
     pub origin: Origin,
     /// Whether it is ready.
@@ -253,7 +260,7 @@ pub struct Seen {
     /// How many messages it has dropped from each publisher. Publishers with none are omitted.
     pub dropped_of: BTreeMap<Origin, u64>,
     /// The visible contents of the keys to which the plan's clients add ephemeral entries. The last sample, and the one
-    /// taken [`BEFORE_THE_END_MS`] earlier, cover every key that the clients use.
+    /// taken [`FINAL_SAMPLE_LEAD_MS`] earlier, cover every key that the clients use.
     pub keys: Keys,
     /// The topics that have a subscriber on any node, as far as this node knows.
     pub topics: Vec<Bytes>,
@@ -261,7 +268,7 @@ pub struct Seen {
 
 /// The visible contents of keys. Consecutive samples share one map until it changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Keys(Arc<BTreeMap<String, Shown>>);
+pub struct Keys(Arc<BTreeMap<String, KeyContents>>);
 
 impl Keys {
     /// Whether both share the same map, in which case they are equal.
@@ -270,14 +277,14 @@ impl Keys {
     }
 }
 
-impl FromIterator<(String, Shown)> for Keys {
-    fn from_iter<I: IntoIterator<Item = (String, Shown)>>(keys: I) -> Self {
+impl FromIterator<(String, KeyContents)> for Keys {
+    fn from_iter<I: IntoIterator<Item = (String, KeyContents)>>(keys: I) -> Self {
         Self(Arc::new(keys.into_iter().collect()))
     }
 }
 
 impl Deref for Keys {
-    type Target = BTreeMap<String, Shown>;
+    type Target = BTreeMap<String, KeyContents>;
 
     fn deref(&self) -> &Self::Target {
         &self.0
@@ -293,7 +300,7 @@ impl DerefMut for Keys {
 
 /// The visible contents of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Shown {
+pub enum KeyContents {
     /// The key does not exist.
     Missing,
     /// A string.

@@ -6,7 +6,7 @@
 use headcount_cluster::knobs::Knob;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::drawing::Dice;
+use crate::generator::SeededRng;
 use crate::plan::Plan;
 use crate::scenarios;
 
@@ -17,11 +17,11 @@ const RANGES: [(Knob, u64, u64); 31] = [
     (Knob::BulkQueueBytes, 64, 4_096),
     (Knob::CallDependencies, 1, 2),
     (Knob::CausalityBuckets, 1, 8),
-    (Knob::ChunkRows, 2, 64),
+    (Knob::ChunkEntries, 2, 64),
     (Knob::ComparisonPauseRounds, 5, 100),
-    (Knob::DetouredMessages, 2, 16),
+    (Knob::FallbackMessages, 2, 16),
     (Knob::FencedOrigins, 16, 64),
-    (Knob::FoldedRows, 1, 4),
+    (Knob::FoldedEntries, 1, 4),
     (Knob::FrameBytes, 40, 4_096),
     (Knob::InboxBytes, 32, 4_096),
     (Knob::JournalPageBytes, 32, 4_096),
@@ -36,13 +36,13 @@ const RANGES: [(Knob, u64, u64); 31] = [
     (Knob::QueuedFrames, 64, 1_024),
     (Knob::RunBytes, 4, 256),
     (Knob::SeenCounts, 1, 4),
-    (Knob::SliceRows, 2, 32),
+    (Knob::SliceEntries, 2, 32),
     (Knob::StreamQueueBytes, 128, 4_096),
     (Knob::StreamTurnBytes, 32, 4_096),
     (Knob::SweptAgainBytes, 64, 4_096),
-    (Knob::TakenElements, 16, 128),
+    (Knob::PopRecords, 16, 128),
     (Knob::UncountedEntries, 1, 8),
-    (Knob::UnsummarizedRows, 1, 4),
+    (Knob::UnsummarizedEntries, 1, 4),
     (Knob::WatchedEntries, 1, 8),
 ];
 
@@ -55,7 +55,7 @@ pub(crate) fn of(plan: &Plan) -> Vec<(Knob, usize)> {
     if scenario == plan.scenario {
         return Vec::new();
     }
-    let stream = |name: &str| Dice::new(plan.seed).fork(xxh3_64(name.as_bytes()));
+    let stream = |name: &str| SeededRng::new(plan.seed).fork(xxh3_64(name.as_bytes()));
     let share = stream("share").one(&SHARES);
     let mut knobs = Vec::new();
     for (knob, least, most) in RANGES {
@@ -70,7 +70,7 @@ pub(crate) fn of(plan: &Plan) -> Vec<(Knob, usize)> {
     // differences before the run ends.
     let mut dice = stream("tombstones");
     if scenario == scenarios::DELETED_COUNTERS && dice.percent(50) {
-        knobs.retain(|(knob, _)| ![Knob::ComparisonPauseRounds, Knob::ChunkRows, Knob::FrameBytes].contains(knob));
+        knobs.retain(|(knob, _)| ![Knob::ComparisonPauseRounds, Knob::ChunkEntries, Knob::FrameBytes].contains(knob));
         knobs.push((Knob::ComparisonPauseRounds, 10));
         knobs.push((Knob::TombstoneBytes, dice.spread(64, 400) as usize));
     }
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
     use crate::core::CoreWorld;
     use crate::play::play;
-    use crate::trial::{Trial, Where};
+    use crate::trial::{Trial, WorldKind};
 
     fn plan(scenario: &str, seed: u64) -> Plan {
         scenarios::by_name(scenario).unwrap().plan(seed, 3, Duration::from_secs(10))
@@ -123,7 +123,7 @@ mod tests {
             of(&plan("storm+knobs", *seed)).iter().any(|(knob, value)| *knob == Knob::PartBytes && *value < 16)
         };
         let seed = (0..1_000).find(has_small_parts).unwrap();
-        for world in [Where::Core, Where::Full] {
+        for world in [WorldKind::Core, WorldKind::Full] {
             let hash = |scenario| {
                 Trial::of(&Plan { calm_ms: 8_000, ..plan(scenario, seed) }, world).history.unwrap().trace_hash
             };

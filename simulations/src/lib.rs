@@ -12,10 +12,10 @@
 //! - [`plan`]: a simulation's faults and commands as data, generated from a seed or read from a file
 //! - [`stage`]: the interface that both worlds offer to [`play`], which executes a plan
 //! - [`history`]: the commands, replies, messages and states recorded during a run
-//! - [`drawing`]: generates plans from seeds; [`scenarios`]: the named kinds of plan
+//! - [`generator`]: generates plans from seeds; [`scenarios`]: the named kinds of plan
 //! - [`checkers`]: the guarantees that every history must satisfy; [`model`]: a reference model of a single Redis
 //!   server
-//! - [`trial`]: runs one plan on a dedicated thread ([`alone`]) and checks it; [`sometimes`]: events that must occur in
+//! - [`trial`]: runs one plan on a dedicated thread ([`isolation`]) and checks it; [`sometimes`]: events that must occur in
 //!   some runs; [`shrinking`]: minimizes failing plans; [`regressions`]: seeds that once violated a guarantee;
 //!   [`report`]: an HTML report of a run
 //! - [`entropy`]: seeded randomness; `knobs`: the internal limits that a seed shrinks
@@ -35,13 +35,13 @@
 //! });
 //! ```
 
-pub mod alone;
 pub mod checkers;
 pub mod core;
-pub mod drawing;
 pub mod entropy;
 pub mod full;
+pub mod generator;
 pub mod history;
+pub mod isolation;
 mod knobs;
 pub mod model;
 pub mod plan;
@@ -55,3 +55,7 @@ pub mod stage;
 pub mod trial;
 
 pub use full::{Event, Kind, Server, ServerResult, Simulation, Trace, World, seeds};
+
+// Names used by releases up to 0.1.2.
+#[doc(hidden)]
+pub use self::{generator as drawing, isolation as alone};

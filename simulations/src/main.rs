@@ -3,10 +3,10 @@
 //! Exit codes: 0 if all guarantees held, 1 if one was violated, 2 for invalid usage or another error, 130 if Ctrl-C
 //! interrupted a swarm, and 141 if standard output was closed early.
 
-mod program;
+mod cli;
 
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    program::run()
+    cli::run()
 }

@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 use crate::plan::Plan;
 use crate::scenarios;
-use crate::trial::Where;
+use crate::trial::WorldKind;
 
 /// A seed that once exposed a bug.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -25,7 +25,7 @@ pub struct Regression {
     /// The length of the fault phase, in minutes.
     pub minutes: u64,
     /// The world to run it in.
-    pub world: Where,
+    pub world: WorldKind,
     /// The bug that it exposed.
     pub why: String,
 }

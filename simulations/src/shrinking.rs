@@ -11,17 +11,17 @@ use crate::plan::{Event, Fault, FaultKind, Plan, Settings, Step};
 
 /// Shrinks a plan. `still_fails` runs a candidate and returns whether it still fails; it is called at most `tries`
 /// times. Returns the smallest failing plan that was found, which is the original if no smaller one fails.
-pub fn shrink(plan: &Plan, tries: usize, still_breaks: &mut dyn FnMut(&Plan) -> bool) -> Plan {
-    let mut shrinking = Shrinking { best: plan.clone(), tries, still_breaks };
+pub fn shrink(plan: &Plan, tries: usize, still_fails: &mut dyn FnMut(&Plan) -> bool) -> Plan {
+    let mut shrinker = Shrinker { best: plan.clone(), tries, still_fails };
     loop {
-        let before = size(&shrinking.best);
-        shrinking.shorten();
-        shrinking.drop_nodes();
-        shrinking.drop_groups();
-        shrinking.drop_steps();
-        shrinking.usual_settings();
-        if size(&shrinking.best) == before || shrinking.tries == 0 {
-            return shrinking.best;
+        let before = size(&shrinker.best);
+        shrinker.shorten();
+        shrinker.drop_nodes();
+        shrinker.drop_groups();
+        shrinker.drop_steps();
+        shrinker.reset_settings();
+        if size(&shrinker.best) == before || shrinker.tries == 0 {
+            return shrinker.best;
         }
     }
 }
@@ -31,29 +31,29 @@ fn size(plan: &Plan) -> (usize, usize, u64) {
     (plan.nodes, plan.steps.len(), plan.storm_ms)
 }
 
-struct Shrinking<'a> {
+struct Shrinker<'a> {
     best: Plan,
     tries: usize,
-    still_breaks: &'a mut dyn FnMut(&Plan) -> bool,
+    still_fails: &'a mut dyn FnMut(&Plan) -> bool,
 }
 
-impl Shrinking<'_> {
+impl Shrinker<'_> {
     /// Runs the candidate, and keeps it as the best plan if it still fails. Returns whether it was kept.
-    fn offer(&mut self, candidate: Plan) -> bool {
+    fn try_plan(&mut self, candidate: Plan) -> bool {
         if self.tries == 0 || candidate == self.best {
             return false;
         }
         self.tries -= 1;
-        let breaks = (self.still_breaks)(&candidate);
-        if breaks {
+        let fails = (self.still_fails)(&candidate);
+        if fails {
             self.best = candidate;
         }
-        breaks
+        fails
     }
 
-    fn offer_steps(&mut self, steps: Vec<Step>) -> bool {
+    fn try_steps(&mut self, steps: Vec<Step>) -> bool {
         let candidate = Plan { steps, ..self.best.clone() };
-        self.offer(candidate)
+        self.try_plan(candidate)
     }
 
     /// Shortens the fault phase: to a half, then to three quarters, seven eighths and so on.
@@ -63,7 +63,7 @@ impl Shrinking<'_> {
             let storm_ms = self.best.storm_ms - self.best.storm_ms / part;
             let steps = self.best.steps.iter().filter(|step| step.at_ms < storm_ms).cloned().collect();
             let shorter = Plan { storm_ms, steps, ..self.best.clone() };
-            if !self.offer(shorter) {
+            if !self.try_plan(shorter) {
                 part *= 2;
             }
         }
@@ -74,7 +74,7 @@ impl Shrinking<'_> {
         while node > 0 && self.best.nodes > 1 {
             node -= 1;
             let fewer = without_node(&self.best, node);
-            self.offer(fewer);
+            self.try_plan(fewer);
         }
     }
 
@@ -92,29 +92,29 @@ impl Shrinking<'_> {
 
     fn keep_steps(&mut self, keep: impl Fn(&Step) -> bool) {
         let steps = self.best.steps.iter().filter(|step| keep(step)).cloned().collect();
-        self.offer_steps(steps);
+        self.try_steps(steps);
     }
 
     /// Removes ranges of steps: halves, then quarters, down to single steps.
     fn drop_steps(&mut self) {
-        let mut run = self.best.steps.len().div_ceil(2);
-        while run > 0 && self.tries > 0 {
+        let mut chunk_len = self.best.steps.len().div_ceil(2);
+        while chunk_len > 0 && self.tries > 0 {
             let mut from = 0;
             while from < self.best.steps.len() && self.tries > 0 {
                 let mut steps = self.best.steps.clone();
-                steps.drain(from..(from + run).min(self.best.steps.len()));
-                if !self.offer_steps(steps) {
-                    from += run;
+                steps.drain(from..(from + chunk_len).min(self.best.steps.len()));
+                if !self.try_steps(steps) {
+                    from += chunk_len;
                 }
             }
-            run /= 2;
+            chunk_len /= 2;
         }
     }
 
-    fn usual_settings(&mut self) {
-        let usual = Settings { grace_ms: self.best.settings.grace_ms, ..Settings::default() };
-        let candidate = Plan { settings: usual, ..self.best.clone() };
-        self.offer(candidate);
+    fn reset_settings(&mut self) {
+        let defaults = Settings { grace_ms: self.best.settings.grace_ms, ..Settings::default() };
+        let candidate = Plan { settings: defaults, ..self.best.clone() };
+        self.try_plan(candidate);
     }
 }
 
@@ -126,15 +126,15 @@ fn client_of(step: &Step) -> Option<u32> {
 }
 
 /// Returns the plan without a node and the steps that involve it. Higher node numbers are decremented.
-fn without_node(plan: &Plan, gone: usize) -> Plan {
-    let moved = |node: usize| if node > gone { node - 1 } else { node };
+fn without_node(plan: &Plan, removed: usize) -> Plan {
+    let renumber = |node: usize| if node > removed { node - 1 } else { node };
     let mut steps = Vec::new();
     for step in &plan.steps {
         let event = match &step.event {
-            Event::Ask { node, .. } if *node == gone => continue,
-            Event::Ask { client, node, ask } => Event::Ask { client: *client, node: moved(*node), ask: ask.clone() },
-            Event::Fault(fault) if fault.nodes().contains(&gone) => continue,
-            Event::Fault(fault) => Event::Fault(fault.map_nodes(moved)),
+            Event::Ask { node, .. } if *node == removed => continue,
+            Event::Ask { client, node, ask } => Event::Ask { client: *client, node: renumber(*node), ask: ask.clone() },
+            Event::Fault(fault) if fault.nodes().contains(&removed) => continue,
+            Event::Fault(fault) => Event::Fault(fault.map_nodes(renumber)),
         };
         steps.push(Step { at_ms: step.at_ms, event });
     }
@@ -196,27 +196,27 @@ mod tests {
     #[test]
     fn two_relevant_steps_are_found_among_hundreds() {
         let plan = scenarios::by_name("rolling-deploy").unwrap().plan(1, 5, Duration::from_mins(5));
-        let mut played = 0;
-        let mut breaks = |candidate: &Plan| {
-            played += 1;
+        let mut runs = 0;
+        let mut fails = |candidate: &Plan| {
+            runs += 1;
             let leaves = has(candidate, |fault| matches!(fault, Fault::Leave { .. }));
             leaves && candidate.steps.iter().any(|step| client_of(step).is_some())
         };
-        let small = shrink(&plan, 500, &mut breaks);
+        let small = shrink(&plan, 500, &mut fails);
         assert_eq!(small.steps.len(), 2, "{:#?}", small.steps);
         assert!(small.nodes == 1 && small.storm_ms < plan.storm_ms / 2, "{} nodes, {} ms", small.nodes, small.storm_ms);
-        assert!(played < 200, "{played}");
+        assert!(runs < 200, "{runs}");
     }
 
     #[test]
     fn a_minimal_plan_is_unchanged_and_attempts_are_bounded() {
         let plan = scenarios::by_name("storm").unwrap().plan(1, 4, Duration::from_mins(1));
-        let mut played = 0;
+        let mut runs = 0;
         let same = shrink(&plan, 50, &mut |_| {
-            played += 1;
+            runs += 1;
             false
         });
-        assert_eq!((same, played), (plan, 50));
+        assert_eq!((same, runs), (plan, 50));
     }
 
     #[test]

@@ -13,6 +13,10 @@ use headcount_cluster::Origin;
 
 use crate::plan::{Fault, FaultKind};
 
+// Names used by releases up to 0.1.2.
+#[doc(hidden)]
+pub use self::{NodeProbe as Look, Traffic as Carried};
+
 /// A world in which a plan can run.
 pub trait Stage {
     /// Milliseconds of virtual time since the start.
@@ -31,10 +35,10 @@ pub trait Stage {
     /// processes are not restarted.
     fn heal(&mut self);
 
-    /// Returns a node's current state, or `None` if its process is not running.
-    fn look(&self, node: usize) -> Option<Look>;
+    /// Returns a node's current state, or `Disconnected` if its process is not running.
+    fn look(&self, node: usize) -> Option<NodeProbe>;
 
-    /// Returns a node's current origin, or `None` if its process is not running.
+    /// Returns a node's current origin, or `Disconnected` if its process is not running.
     fn origin(&self, node: usize) -> Option<Origin>;
 
     /// Spawns a job in a node's process. The job does not run while the process is paused, and is dropped if the
@@ -46,7 +50,7 @@ pub trait Stage {
     fn occurred(&self) -> BTreeMap<FaultKind, u64>;
 
     /// The total traffic between nodes so far.
-    fn carried(&self) -> Carried;
+    fn carried(&self) -> Traffic;
 
     /// A hash of everything that was delivered, in order, with its time.
     fn trace_hash(&self) -> u64;
@@ -54,7 +58,7 @@ pub trait Stage {
 
 /// Counters of the traffic between nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Carried {
+pub struct Traffic {
     /// Datagrams delivered.
     pub datagrams: u64,
     /// Bytes of datagrams.
@@ -67,7 +71,7 @@ pub struct Carried {
 
 /// A node's state at one moment, with a handle to it.
 #[derive(Debug, Clone)]
-pub struct Look {
+pub struct NodeProbe {
     /// The node's identity, with its current incarnation.
     pub me: Member,
     /// The states that it assigns to the other members that are not Gone.

@@ -9,18 +9,22 @@ use std::fmt;
 use headcount::Key;
 use serde::{Deserialize, Serialize};
 
-use crate::alone::alone;
-use crate::checkers::{self, Breach, Verdict};
+use crate::checkers::{self, Verdict, Violation};
 use crate::core::CoreWorld;
 use crate::full::Simulation;
 use crate::history::History;
+use crate::isolation::run_isolated;
 use crate::plan::{Fault, Plan};
 use crate::{knobs, play, scenarios};
+
+// Names used by releases up to 0.1.2.
+#[doc(hidden)]
+pub use self::WorldKind as Where;
 
 /// The world in which a plan runs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Where {
+pub enum WorldKind {
     /// The world of pure state machines, which is fast and scales to many nodes.
     #[default]
     Core,
@@ -34,7 +38,7 @@ pub struct Trial {
     /// The plan.
     pub plan: Plan,
     /// The world in which it ran.
-    pub world: Where,
+    pub world: WorldKind,
     /// The recorded history, or `None` if the run panicked.
     pub history: Option<History>,
     /// The checkers' results. After a panic there is a single result, which describes the panic.
@@ -46,10 +50,10 @@ const NO_PANIC: &str = "no panic";
 
 impl Trial {
     /// Runs a plan and checks its history.
-    pub fn of(plan: &Plan, world: Where) -> Self {
-        let (history, verdicts) = match played(plan, world) {
+    pub fn of(plan: &Plan, world: WorldKind) -> Self {
+        let (history, verdicts) = match run_and_check(plan, world) {
             Ok((history, verdicts)) => (Some(history), verdicts),
-            Err(words) => (None, vec![panicked(words)]),
+            Err(message) => (None, vec![panic_result(message)]),
         };
         Self { plan: plan.clone(), world, history, verdicts }
     }
@@ -65,8 +69,8 @@ impl Trial {
     }
 
     /// Whether the named guarantee was violated.
-    pub fn breaks(&self, promise: &str) -> bool {
-        self.broken().any(|verdict| verdict.promise == promise)
+    pub fn breaks(&self, guarantee: &str) -> bool {
+        self.broken().any(|verdict| verdict.promise == guarantee)
     }
 
     /// The internal limits that were shrunk, as `name=value`.
@@ -81,20 +85,20 @@ impl Trial {
 }
 
 /// Returns the history and the checkers' results, or the panic message.
-fn played(plan: &Plan, world: Where) -> Result<(History, Vec<Verdict>), String> {
+fn run_and_check(plan: &Plan, world: WorldKind) -> Result<(History, Vec<Verdict>), String> {
     let plan = plan.clone();
-    alone(plan.seed, move || {
+    run_isolated(plan.seed, move || {
         let history = play(&plan, world);
         let verdicts = checkers::check(&history);
         (history, verdicts)
     })
 }
 
-fn play(plan: &Plan, world: Where) -> History {
+fn play(plan: &Plan, world: WorldKind) -> History {
     match world {
-        Where::Core => play::play(plan, &mut CoreWorld::of(plan)),
-        Where::Full => Simulation::of_plan(plan)
-            .configure(|config| config.keys.extend(key(plan)))
+        WorldKind::Core => play::play(plan, &mut CoreWorld::of(plan)),
+        WorldKind::Full => Simulation::of_plan(plan)
+            .configure(|config| config.keys.extend(cluster_key(plan)))
             // Guarantees must also hold with persistence enabled.
             .configure(|config| config.data_dir = has_disks(plan).then(|| "data".into()))
             .run(|world| play::play(plan, world)),
@@ -108,19 +112,19 @@ fn has_disks(plan: &Plan) -> bool {
 
 /// The cluster key for every fourth seed, because guarantees must also hold with encryption. The simulated network
 /// cannot recognize an encrypted snapshot, so plans that interrupt a snapshot run without a key.
-fn key(plan: &Plan) -> Option<Key> {
+fn cluster_key(plan: &Plan) -> Option<Key> {
     let breaks_snapshot = plan.faults().any(|(_, fault)| matches!(fault, Fault::BreakSnapshot { .. }));
-    (plan.seed % 4 == 1 && !breaks_snapshot).then(|| KEY.parse().ok())?
+    (plan.seed % 4 == 1 && !breaks_snapshot).then(|| CLUSTER_KEY.parse().ok())?
 }
 
-const KEY: &str = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
+const CLUSTER_KEY: &str = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=";
 
-fn panicked(words: String) -> Verdict {
-    let broken = vec![Breach { at: 0, words }];
+fn panic_result(message: String) -> Verdict {
+    let broken = vec![Violation { at: 0, words: message }];
     Verdict { promise: NO_PANIC, words: "no assertion of any node or of the world fails", judged: 1, broken }
 }
 
-impl fmt::Display for Where {
+impl fmt::Display for WorldKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Core => "core",

@@ -11,32 +11,32 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-fn program(line: &str) -> Output {
-    let words = line.split(' ').filter(|word| !word.is_empty());
-    Command::new(env!("CARGO_BIN_EXE_headcount-simulations")).args(words).output().unwrap()
+fn run_cli(line: &str) -> Output {
+    let args = line.split(' ').filter(|word| !word.is_empty());
+    Command::new(env!("CARGO_BIN_EXE_headcount-simulations")).args(args).output().unwrap()
 }
 
-fn gives_one_history(line: &str, times: usize) {
-    let output = program(line);
-    let said = String::from_utf8(output.stdout).unwrap();
-    assert!(output.status.success(), "{said}{}", String::from_utf8_lossy(&output.stderr));
-    assert_eq!(said.lines().filter(|line| line.ends_with(" twice")).count(), times, "{said}");
+fn assert_deterministic(line: &str, times: usize) {
+    let output = run_cli(line);
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    assert!(output.status.success(), "{stdout}{}", String::from_utf8_lossy(&output.stderr));
+    assert_eq!(stdout.lines().filter(|line| line.ends_with(" twice")).count(), times, "{stdout}");
 }
 
 #[test]
 fn every_scenario_is_deterministic_in_the_core_world() {
-    gives_one_history("meta --world core", headcount_simulations::scenarios::all().count());
+    assert_deterministic("meta --world core", headcount_simulations::scenarios::all().count());
 }
 
 #[test]
 fn a_storm_is_deterministic_in_the_full_world() {
-    gives_one_history("meta --world full --scenario storm+knobs --seeds 2", 2);
+    assert_deterministic("meta --world full --scenario storm+knobs --seeds 2", 2);
 }
 
 #[test]
 fn invalid_usage_is_reported_with_the_remedy() {
     let no_plan = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
-    for (line, told) in [
+    for (line, expected) in [
         ("run --scenario split-brian", "did you mean \"split-brain\"?"),
         ("swarm --scenario zzz", "The scenarios are storm, "),
         ("run --scenario meta", "there is no scenario \"meta\"; it is a subcommand: "),
@@ -56,10 +56,10 @@ fn invalid_usage_is_reported_with_the_remedy() {
         ("shrink --seed 1 --minutes 1 --output /nowhere/x.json", "violates no guarantee"),
         ("run --world full --nodes 50", "the full world supports at most 20 nodes"),
     ] {
-        let output = program(line);
-        let words = String::from_utf8(output.stderr).unwrap();
-        assert_eq!(output.status.code(), Some(2), "{line}: {words}");
-        assert!(words.contains(told), "{line}: {words}");
+        let output = run_cli(line);
+        let stderr = String::from_utf8(output.stderr).unwrap();
+        assert_eq!(output.status.code(), Some(2), "{line}: {stderr}");
+        assert!(stderr.contains(expected), "{line}: {stderr}");
     }
 }
 
@@ -68,10 +68,10 @@ fn invalid_usage_is_reported_with_the_remedy() {
 fn an_invalid_plan_is_rejected_with_the_reason() {
     let written = concat!(env!("CARGO_TARGET_TMPDIR"), "/sound.json");
     let changed = concat!(env!("CARGO_TARGET_TMPDIR"), "/unsound.json");
-    assert!(program(&format!("run --seed 1 --nodes 3 --minutes 1 --plan {written}")).status.success());
-    assert!(program(&format!("replay {written}")).status.success());
+    assert!(run_cli(&format!("run --seed 1 --nodes 3 --minutes 1 --plan {written}")).status.success());
+    assert!(run_cli(&format!("replay {written}")).status.success());
     let plan: Value = serde_json::from_str(&fs::read_to_string(written).unwrap()).unwrap();
-    for (field, value, told) in [
+    for (field, value, expected) in [
         ("/nodes", json!(0), "a plan of 0 nodes tests nothing; its `nodes` must be 1 or more"),
         ("/nodes", json!(1), "there is no node "),
         ("/nodes", json!("three"), "is not a valid plan: invalid type"),
@@ -85,10 +85,13 @@ fn an_invalid_plan_is_rejected_with_the_reason() {
         *plan.pointer_mut(field).unwrap() = value;
         fs::write(changed, plan.to_string()).unwrap();
         for line in [format!("replay {changed}"), format!("shrink {changed}")] {
-            let output = program(&line);
-            let words = String::from_utf8(output.stderr).unwrap();
-            assert_eq!(output.status.code(), Some(2), "{line}: {words}");
-            assert!(words.contains("unsound.json is not a valid plan: ") && words.contains(told), "{field}: {words}");
+            let output = run_cli(&line);
+            let stderr = String::from_utf8(output.stderr).unwrap();
+            assert_eq!(output.status.code(), Some(2), "{line}: {stderr}");
+            assert!(
+                stderr.contains("unsound.json is not a valid plan: ") && stderr.contains(expected),
+                "{field}: {stderr}"
+            );
         }
     }
 }
@@ -100,33 +103,36 @@ fn a_closed_stdout_ends_the_process_quietly() {
         drop(reader);
         let mut command = Command::new(env!("CARGO_BIN_EXE_headcount-simulations"));
         let output = command.args(line.split(' ')).stdout(writer).output().unwrap();
-        let words = String::from_utf8(output.stderr).unwrap();
-        assert_eq!((output.status.code(), words.as_str()), (Some(141), ""), "{line}");
+        let stderr = String::from_utf8(output.stderr).unwrap();
+        assert_eq!((output.status.code(), stderr.as_str()), (Some(141), ""), "{line}");
     }
 }
 
 #[test]
 fn an_unchecked_guarantee_is_not_reported_as_held() {
-    let output = program("run --scenario storm --seed 1 --minutes 1");
-    let said = String::from_utf8(output.stdout).unwrap();
-    assert!(said.contains("not exercised"), "{said}");
-    assert!(!said.contains(" 0 checks"), "{said}");
+    let output = run_cli("run --scenario storm --seed 1 --minutes 1");
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    assert!(stdout.contains("not exercised"), "{stdout}");
+    assert!(!stdout.contains(" 0 checks"), "{stdout}");
 }
 
 /// A short swarm says in one line that it is short, instead of listing what never occurred.
 #[test]
 fn a_short_swarm_says_that_it_is_short_and_describes_each_guarantee() {
-    for (line, told) in [
+    for (line, expected) in [
         ("swarm --seeds 2 --nodes 3", "2 seeds are too few to cover all kinds of faults and guarantees: "),
         ("swarm --seeds 1 --scenario flood", "one scenario does not cover all kinds of faults and guarantees: "),
     ] {
-        let output = program(&format!("{line} --minutes 1 --jobs 1"));
-        let said = String::from_utf8(output.stdout).unwrap();
-        assert!(output.status.success(), "{said}");
-        assert!(said.lines().last().unwrap().starts_with(told) && !said.contains("\nnever "), "{said}");
-        let run = String::from_utf8(program("run --nodes 3 --minutes 1").stdout).unwrap();
-        let words = run.lines().next().unwrap().rsplit("  ").next().unwrap();
-        assert!(said.lines().any(|line| line.contains("  G1 ") && line.ends_with(words)), "{words}: {said}");
+        let output = run_cli(&format!("{line} --minutes 1 --jobs 1"));
+        let stdout = String::from_utf8(output.stdout).unwrap();
+        assert!(output.status.success(), "{stdout}");
+        assert!(stdout.lines().last().unwrap().starts_with(expected) && !stdout.contains("\nnever "), "{stdout}");
+        let run = String::from_utf8(run_cli("run --nodes 3 --minutes 1").stdout).unwrap();
+        let description = run.lines().next().unwrap().rsplit("  ").next().unwrap();
+        assert!(
+            stdout.lines().any(|line| line.contains("  G1 ") && line.ends_with(description)),
+            "{description}: {stdout}"
+        );
     }
 }
 
@@ -137,27 +143,27 @@ fn an_interrupted_swarm_prints_the_seed_to_resume_from() {
     command.args(["swarm", "--from", "100", "--seeds", "1000000", "--nodes", "3", "--minutes", "1", "--jobs", "1"]);
     let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let begun = Instant::now();
-    while !catches_interrupts(child.id()) {
+    while !has_sigint_handler(child.id()) {
         assert!(begun.elapsed() < Duration::from_secs(40), "it never listens for Ctrl-C");
         thread::sleep(Duration::from_millis(10));
     }
     let pid = child.id().to_string();
     assert!(Command::new("kill").args(["-INT", &pid]).status().unwrap().success());
     let output = child.wait_with_output().unwrap();
-    let said = String::from_utf8(output.stdout).unwrap();
-    assert_eq!(output.status.code(), Some(130), "{said}{}", String::from_utf8_lossy(&output.stderr));
-    let told = said.lines().last().unwrap();
-    let judged: u64 = told.strip_prefix("interrupted: ").unwrap().split(' ').next().unwrap().parse().unwrap();
-    let (from, rest) = (100 + judged, 1_000_000 - judged);
-    assert!(told.contains(&format!("continue with --from {from}: ")), "{told}");
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    assert_eq!(output.status.code(), Some(130), "{stdout}{}", String::from_utf8_lossy(&output.stderr));
+    let expected = stdout.lines().last().unwrap();
+    let checked: u64 = expected.strip_prefix("interrupted: ").unwrap().split(' ').next().unwrap().parse().unwrap();
+    let (from, rest) = (100 + checked, 1_000_000 - checked);
+    assert!(expected.contains(&format!("continue with --from {from}: ")), "{expected}");
     assert!(
-        told.ends_with(&format!("swarm --from {from} --seeds {rest} --minutes 1 --world core --nodes 3 --jobs 1")),
-        "{told}"
+        expected.ends_with(&format!("swarm --from {from} --seeds {rest} --minutes 1 --world core --nodes 3 --jobs 1")),
+        "{expected}"
     );
 }
 
 /// Whether a process has installed a SIGINT handler.
-fn catches_interrupts(pid: u32) -> bool {
+fn has_sigint_handler(pid: u32) -> bool {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:")).unwrap();
     u64::from_str_radix(caught.trim(), 16).unwrap() & (1 << (2 - 1)) != 0

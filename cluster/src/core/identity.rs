@@ -1,7 +1,7 @@
 //! Reincarnation and name conflicts.
 //!
 //! A peer that considers this node Gone, or knows a newer incarnation of it, notifies it. The node then continues under
-//! a higher incarnation, at most once per [`REINCARNATION_PAUSE`]. A leaving node never reincarnates: peers that
+//! a higher incarnation, at most once per [`MIN_REINCARNATION_INTERVAL`]. A leaving node never reincarnates: peers that
 //! received its leave frame correctly report it as Gone, and a new incarnation would disappear without notice.
 
 use std::net::SocketAddr;
@@ -9,22 +9,22 @@ use std::net::SocketAddr;
 use rand::RngExt;
 use tracing::{error, warn};
 
-use super::{Core, Output, Phase, Reached, Timer};
+use super::{Core, DialResult, Output, Phase, Timer};
 use crate::event::ClusterEvent;
 use crate::id::{Incarnation, NodeId};
 use crate::link::handshake::Refusal;
 use crate::member::Member;
-use crate::pace::REINCARNATION_PAUSE;
+use crate::timing::MIN_REINCARNATION_INTERVAL;
 
 impl Core {
     /// Handles the start of gossip under the current identity. At startup, this completes the join.
-    pub fn handle_gossip_begun(&mut self) {
-        self.say_links_again();
+    pub fn handle_gossip_started(&mut self) {
+        self.republish_broken_links();
         match self.phase {
-            Phase::Starting => self.run(),
+            Phase::Starting => self.finish_join(),
             Phase::Running => {
                 let addrs: Vec<_> = self.membership.members().map(|(member, _)| member.addr).collect();
-                self.outputs.extend(addrs.into_iter().map(Output::Greet));
+                self.outputs.extend(addrs.into_iter().map(Output::GossipWith));
             }
             Phase::Leaving => {}
         }
@@ -32,31 +32,31 @@ impl Core {
 
     /// Handles an unexpected end of gossip by restarting it under a new incarnation.
     pub fn handle_gossip_died(&mut self, reason: &str) {
-        if self.wanted_above.is_none() {
+        if self.reincarnate_above.is_none() {
             error!(node = %self.me.node, reason, "gossip has stopped; restarting it with a new incarnation");
-            self.want_incarnation_above(self.me.incarnation, self.me.incarnation);
+            self.request_reincarnation(self.me.incarnation, self.me.incarnation);
         }
     }
 
     /// Requests a new incarnation, unless the current one already differs from `used`.
-    pub(super) fn want_incarnation_above(&mut self, above: Incarnation, used: Incarnation) {
+    pub(super) fn request_reincarnation(&mut self, above: Incarnation, used: Incarnation) {
         if self.me.incarnation == used {
-            self.wanted_above = self.wanted_above.max(Some(above));
-            self.reincarnate_later();
+            self.reincarnate_above = self.reincarnate_above.max(Some(above));
+            self.schedule_reincarnation();
         }
     }
 
     /// Uses a timer, because the callers are in the middle of updating state.
-    pub(super) fn reincarnate_later(&mut self) {
-        let at = self.reincarnated_at.map_or(self.now, |at| (at + REINCARNATION_PAUSE).max(self.now));
+    pub(super) fn schedule_reincarnation(&mut self) {
+        let at = self.reincarnated_at.map_or(self.now, |at| (at + MIN_REINCARNATION_INTERVAL).max(self.now));
         self.timers.insert((at, Timer::Reincarnate));
     }
 
-    pub(super) fn reincarnate_if_wanted(&mut self) {
+    pub(super) fn reincarnate_if_requested(&mut self) {
         if self.phase != Phase::Running {
             return;
         }
-        let Some(above) = self.wanted_above.take() else { return };
+        let Some(above) = self.reincarnate_above.take() else { return };
         self.reincarnated_at = Some(self.now);
         let old = self.me.clone();
         self.take_incarnation_above(above);
@@ -64,8 +64,8 @@ impl Core {
         warn!(node = %new.node, old = %old.incarnation, new = %new.incarnation, "this node is rejoining with a new \
             incarnation and rewriting its ephemeral entries; its peers consider the old incarnation Gone");
         self.stats.reincarnations += 1;
-        self.tell(ClusterEvent::Reincarnated { old, new });
-        self.outputs.push_back(Output::Gossip);
+        self.emit(ClusterEvent::Reincarnated { old, new });
+        self.outputs.push_back(Output::StartGossip);
     }
 
     /// Takes a new incarnation. Every link is closed, and members that were Up stay Up until gossip has had time to
@@ -82,14 +82,14 @@ impl Core {
 
     /// Whether the process at `addr` claims this node's name for itself, and this node keeps running anyway. A running
     /// node yields to such a claim only if it is the younger of the two and has no peers.
-    pub(super) fn keeps_name_against(&self, addr: SocketAddr, reached: &Reached) -> bool {
-        let Reached::Refused(Refusal::NameInUse { addr: holder, incarnation }) = reached else { return false };
+    pub(super) fn wins_name_conflict(&self, addr: SocketAddr, result: &DialResult) -> bool {
+        let DialResult::Refused(Refusal::NameInUse { addr: holder, incarnation }) = result else { return false };
         let has_claim = self.me.incarnation < *incarnation || self.members().next().is_some();
         self.phase == Phase::Running && *holder == addr && has_claim
     }
 
     /// Another process has this node's name, and this one has to stop.
-    pub(super) fn superseded(&mut self, by: Member) {
+    pub(super) fn handle_superseded(&mut self, by: Member) {
         if !std::mem::replace(&mut self.is_superseded, true) {
             error!(
                 node = %by.node, addr = %by.addr,
@@ -97,12 +97,12 @@ impl Core {
                  each node a unique name",
                 by.addr, by.node, by.incarnation
             );
-            self.tell(ClusterEvent::Superseded { by });
+            self.emit(ClusterEvent::Superseded { by });
         }
     }
 
     /// Logs a pause of this process that was long enough for its peers to notice.
-    pub(super) fn tell_pause(&self) {
+    pub(super) fn log_pause(&self) {
         if let Some(pause) = self.membership.pause_before(self.now).filter(|pause| *pause > self.config.read_timeout) {
             warn!(
                 node = %self.me.node,

@@ -23,13 +23,13 @@ use crate::id::{Incarnation, NodeId, Origin};
 use crate::knobs::Knob;
 use crate::limits::MAX_FENCED;
 use crate::member::{GoneReason, Member, MemberState};
-use crate::pace::GREETINGS;
+use crate::timing::CONTACTS_PER_ROUND;
 
 /// How long a handshake counts as a sign of life while gossip has not shown the member yet.
 const CONTACT_WINDOW: Duration = Duration::from_secs(3);
 
 /// How long a process suspects no member after a pause, as a multiple of the pause threshold.
-const TRUSTED_PAUSES: u32 = 3;
+const PAUSE_RECOVERY_FACTOR: u32 = 3;
 
 /// The members of a cluster, as one node sees them. Times are relative to an arbitrary fixed point.
 ///
@@ -41,20 +41,20 @@ pub struct Membership {
     /// How long data received on a link counts as a sign of life.
     detection_time: Duration,
     /// The pause threshold: a longer gap between two inputs means that this process was paused.
-    pause: Duration,
+    pause_threshold: Duration,
     /// No member is suspected before this time.
-    trusts_until: Duration,
-    members: BTreeMap<NodeId, Entry>,
+    no_suspicion_until: Duration,
+    members: BTreeMap<NodeId, MemberEntry>,
     fence: Fence,
     /// Refused incarnations that gossip reports as alive. They have not yet learned that they are refused.
-    returned: BTreeSet<Member>,
+    unnotified: BTreeSet<Member>,
     superseded: bool,
     last_now: Duration,
     events: VecDeque<MembershipEvent>,
 }
 
 #[derive(Debug)]
-struct Entry {
+struct MemberEntry {
     member: Member,
     in_gossip: bool,
     contact_until: Duration,
@@ -80,7 +80,7 @@ pub enum MembershipEvent {
 
 /// Gossip's information about a live incarnation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Sighting {
+pub struct LiveNode {
     /// The incarnation and its address.
     pub member: Member,
     /// Whether it has announced a graceful leave.
@@ -98,11 +98,11 @@ impl Membership {
             me,
             grace: config.grace,
             detection_time: config.detection_time(),
-            pause: (config.gossip_interval * 5).max(Duration::from_secs(1)),
-            trusts_until: Duration::ZERO,
+            pause_threshold: (config.gossip_interval * 5).max(Duration::from_secs(1)),
+            no_suspicion_until: Duration::ZERO,
             members: BTreeMap::new(),
             fence: Fence::default(),
-            returned: BTreeSet::new(),
+            unnotified: BTreeSet::new(),
             superseded: false,
             last_now: Duration::ZERO,
             events: VecDeque::new(),
@@ -110,18 +110,18 @@ impl Membership {
     }
 
     /// Handles the complete set of incarnations that gossip currently reports as alive.
-    pub fn handle_live(&mut self, now: Duration, live: &[Sighting]) {
+    pub fn handle_live(&mut self, now: Duration, live: &[LiveNode]) {
         self.advance(now);
         for entry in self.members.values_mut() {
             entry.in_gossip = false;
         }
-        self.returned.clear();
-        let mut sightings: Vec<&Sighting> = live.iter().collect();
-        sightings.sort_by(|a, b| a.member.cmp(&b.member));
-        for sighting in sightings {
-            self.sight(now, sighting);
+        self.unnotified.clear();
+        let mut sorted: Vec<&LiveNode> = live.iter().collect();
+        sorted.sort_by(|a, b| a.member.cmp(&b.member));
+        for live_node in sorted {
+            self.observe(now, live_node);
         }
-        self.suspect(now);
+        self.mark_silent_down(now);
     }
 
     /// Treats a completed handshake as proof that `member` is alive. Returns whether it is now a member, which is false
@@ -136,20 +136,20 @@ impl Membership {
     }
 
     /// Treats data received from `member` on a link as proof that it was alive at time `at`.
-    pub fn handle_heard(&mut self, now: Duration, member: &Member, at: Duration) {
-        let proves_until = at + self.detection_time;
-        if proves_until > now
+    pub fn handle_received(&mut self, now: Duration, member: &Member, at: Duration) {
+        let alive_until = at + self.detection_time;
+        if alive_until > now
             && let Some(entry) = self.admit(member)
         {
-            entry.contact_until = entry.contact_until.max(proves_until);
+            entry.contact_until = entry.contact_until.max(alive_until);
         }
     }
 
     /// Handles a member's graceful leave.
-    pub fn handle_goodbye(&mut self, origin: Origin) {
+    pub fn handle_leave(&mut self, origin: Origin) {
         let leaver = self.members.values().find(|entry| entry.member.origin() == origin);
         if let Some(member) = leaver.map(|entry| entry.member.clone()) {
-            self.give_up(&member, GoneReason::Left);
+            self.mark_gone(&member, GoneReason::Left);
         }
     }
 
@@ -157,7 +157,7 @@ impl Membership {
     pub fn handle_declared_gone(&mut self, origin: Origin, reason: GoneReason) {
         let known = self.members.values().find(|entry| entry.member.origin() == origin);
         match known.map(|entry| entry.member.clone()) {
-            Some(member) => self.give_up(&member, reason),
+            Some(member) => self.mark_gone(&member, reason),
             None => self.fence.insert_origin(origin, None),
         }
     }
@@ -165,15 +165,15 @@ impl Membership {
     /// Advances time, marking members Down or Gone as their timeouts expire.
     pub fn handle_tick(&mut self, now: Duration) {
         self.advance(now);
-        self.suspect(now);
-        let over: Vec<Member> = self
+        self.mark_silent_down(now);
+        let expired: Vec<Member> = self
             .members
             .values()
             .filter(|entry| entry.down_since.is_some_and(|since| now >= since + self.grace))
             .map(|entry| entry.member.clone())
             .collect();
-        for member in over {
-            self.give_up(&member, GoneReason::GraceOver);
+        for member in expired {
+            self.mark_gone(&member, GoneReason::GraceOver);
         }
     }
 
@@ -202,14 +202,14 @@ impl Membership {
 
     /// Returns the addresses to contact in this gossip round: Down members, which gossip forgets long before their
     /// grace period ends, and seed addresses without a member. Across the cluster, each is contacted about
-    /// [`GREETINGS`] times.
-    pub fn to_greet<R: Rng>(&self, seeds: &[SocketAddr], rng: &mut R) -> Vec<SocketAddr> {
+    /// [`CONTACTS_PER_ROUND`] times.
+    pub fn addrs_to_contact<R: Rng>(&self, seeds: &[SocketAddr], rng: &mut R) -> Vec<SocketAddr> {
         let members = || self.members.values().map(|entry| (entry.member.addr, entry.state()));
         let up = members().filter(|(_, state)| *state == MemberState::Up).count();
         let down = members().filter(|(_, state)| *state == MemberState::Down).map(|(addr, _)| addr);
         let is_missing = |seed: &SocketAddr| *seed != self.me.addr && members().all(|(addr, _)| addr != *seed);
         let missing = seeds.iter().copied().filter(is_missing);
-        down.chain(missing).filter(|_| rng.random_range(0..=up) < GREETINGS).collect()
+        down.chain(missing).filter(|_| rng.random_range(0..=up) < CONTACTS_PER_ROUND).collect()
     }
 
     /// When a member entered its current state, Up or Down.
@@ -259,14 +259,14 @@ impl Membership {
 
     /// The incarnations that must be notified: they are Gone or stale, gossip reports them as alive, and no incarnation
     /// of their node is Up.
-    pub fn returned(&self) -> impl Iterator<Item = &Member> {
+    pub fn unnotified(&self) -> impl Iterator<Item = &Member> {
         let is_up = |node: &NodeId| matches!(self.member(node), Some((_, MemberState::Up)));
-        self.returned.iter().filter(move |member| !is_up(&member.node))
+        self.unnotified.iter().filter(move |member| !is_up(&member.node))
     }
 
     /// Returns how long this process was paused, if the gap from the last input to `now` exceeds the pause threshold.
     pub fn pause_before(&self, now: Duration) -> Option<Duration> {
-        Some(now.saturating_sub(self.last_now)).filter(|pause| *pause > self.pause)
+        Some(now.saturating_sub(self.last_now)).filter(|pause| *pause > self.pause_threshold)
     }
 
     /// Advances time. A pause of this process does not count as silence of its peers (invariant 4).
@@ -276,37 +276,37 @@ impl Membership {
                 entry.down_since = entry.down_since.map(|since| since + pause);
                 entry.contact_until += pause;
             }
-            self.trusts_until = now + self.pause * TRUSTED_PAUSES;
+            self.no_suspicion_until = now + self.pause_threshold * PAUSE_RECOVERY_FACTOR;
         }
         self.last_now = self.last_now.max(now);
     }
 
-    fn sight(&mut self, now: Duration, sighting: &Sighting) {
-        let member = &sighting.member;
+    fn observe(&mut self, now: Duration, live_node: &LiveNode) {
+        let member = &live_node.member;
         if member.node == self.me.node {
-            self.sight_namesake(member);
+            self.observe_own_name(member);
             return;
         }
-        if sighting.left {
-            self.see_off(member);
+        if live_node.left {
+            self.observe_leave(member);
             return;
         }
         match self.admit(member) {
             Some(entry) => {
                 entry.in_gossip = true;
-                entry.broken_links.clone_from(&sighting.broken_links);
-                entry.version.clone_from(&sighting.version);
+                entry.broken_links.clone_from(&live_node.broken_links);
+                entry.version.clone_from(&live_node.version);
                 entry.contact_until = entry.contact_until.min(now);
             }
             None => {
-                self.returned.insert(member.clone());
+                self.unnotified.insert(member.clone());
             }
         }
     }
 
     /// Of two processes with this node's name, the lower incarnation yields. A sighting at this node's own address can
     /// only be this node.
-    fn sight_namesake(&mut self, member: &Member) {
+    fn observe_own_name(&mut self, member: &Member) {
         if member.incarnation > self.me.incarnation && member.addr != self.me.addr && !self.superseded {
             self.superseded = true;
             self.events.push_back(MembershipEvent::Superseded(member.clone()));
@@ -314,17 +314,17 @@ impl Membership {
     }
 
     /// Handles a leave announced by gossip. A member that was never seen here is only fenced.
-    fn see_off(&mut self, member: &Member) {
+    fn observe_leave(&mut self, member: &Member) {
         match self.members.get(&member.node) {
             Some(entry) if entry.member.incarnation == member.incarnation => {
-                self.give_up(member, GoneReason::Left);
+                self.mark_gone(member, GoneReason::Left);
             }
             Some(_) | None => self.fence.insert(member),
         }
     }
 
     /// Makes a live incarnation Up, unless it is Gone or below one that was seen (invariants 1 and 2).
-    fn admit(&mut self, member: &Member) -> Option<&mut Entry> {
+    fn admit(&mut self, member: &Member) -> Option<&mut MemberEntry> {
         if member.node == self.me.node || self.fence.contains(member.origin()) {
             return None;
         }
@@ -334,12 +334,12 @@ impl Membership {
         }
         let older = self.members.get(&member.node).map(|entry| entry.member.clone());
         if let Some(older) = older.filter(|older| older.incarnation != member.incarnation) {
-            self.give_up(&older, GoneReason::Superseded);
+            self.mark_gone(&older, GoneReason::Superseded);
         }
         let (events, now) = (&mut self.events, self.last_now);
         let entry = self.members.entry(member.node.clone()).or_insert_with(|| {
             events.push_back(MembershipEvent::Up(member.clone()));
-            Entry {
+            MemberEntry {
                 member: member.clone(),
                 in_gossip: false,
                 contact_until: Duration::ZERO,
@@ -356,8 +356,8 @@ impl Membership {
         Some(entry)
     }
 
-    fn suspect(&mut self, now: Duration) {
-        if now < self.trusts_until {
+    fn mark_silent_down(&mut self, now: Duration) {
+        if now < self.no_suspicion_until {
             return;
         }
         for entry in self.members.values_mut() {
@@ -368,14 +368,14 @@ impl Membership {
         }
     }
 
-    fn give_up(&mut self, member: &Member, reason: GoneReason) {
+    fn mark_gone(&mut self, member: &Member, reason: GoneReason) {
         self.members.remove(&member.node);
         self.fence.insert(member);
         self.events.push_back(MembershipEvent::Gone(member.clone(), reason));
     }
 }
 
-impl Entry {
+impl MemberEntry {
     fn state(&self) -> MemberState {
         match self.down_since {
             Some(_) => MemberState::Down,
@@ -439,10 +439,10 @@ mod tests {
         }
     }
 
-    fn live(members: &[Member]) -> Vec<Sighting> {
+    fn live(members: &[Member]) -> Vec<LiveNode> {
         members
             .iter()
-            .map(|member| Sighting { member: member.clone(), left: false, broken_links: None, version: None })
+            .map(|member| LiveNode { member: member.clone(), left: false, broken_links: None, version: None })
             .collect()
     }
 
@@ -450,12 +450,12 @@ mod tests {
         Duration::from_secs(count)
     }
 
-    struct World {
+    struct Harness {
         core: Membership,
         now: Duration,
     }
 
-    impl World {
+    impl Harness {
         fn new() -> Self {
             let me = member("me", 5);
             let config = ClusterConfig { grace: GRACE, ..ClusterConfig::new(me.node.clone(), me.addr) };
@@ -485,198 +485,198 @@ mod tests {
 
     #[test]
     fn a_member_goes_up_down_and_up_again() {
-        let mut world = World::new();
+        let mut harness = Harness::new();
         let b = member("b", 1);
-        assert_eq!(world.see(&[member("me", 5), b.clone()]), [Up(b.clone())]);
-        assert_eq!(world.see(&[]), [Down(b.clone())]);
-        assert_eq!(world.run(seconds(GRACE.as_secs() - 1)), []);
-        assert_eq!(world.see(std::slice::from_ref(&b)), [Up(b)]);
+        assert_eq!(harness.see(&[member("me", 5), b.clone()]), [Up(b.clone())]);
+        assert_eq!(harness.see(&[]), [Down(b.clone())]);
+        assert_eq!(harness.run(seconds(GRACE.as_secs() - 1)), []);
+        assert_eq!(harness.see(std::slice::from_ref(&b)), [Up(b)]);
     }
 
     #[test]
     fn a_member_missing_from_gossip_stays_up_while_its_link_delivers_data() {
-        let mut world = World::new();
+        let mut harness = Harness::new();
         let b = member("b", 1);
-        assert_eq!(world.see(std::slice::from_ref(&b)), [Up(b.clone())]);
-        world.core.handle_heard(world.now, &b, world.now);
-        assert_eq!(world.see(&[]), []);
+        assert_eq!(harness.see(std::slice::from_ref(&b)), [Up(b.clone())]);
+        harness.core.handle_received(harness.now, &b, harness.now);
+        assert_eq!(harness.see(&[]), []);
         for _ in 0..10 {
-            assert_eq!(world.run(seconds(2)), []);
-            world.core.handle_heard(world.now, &b, world.now);
+            assert_eq!(harness.run(seconds(2)), []);
+            harness.core.handle_received(harness.now, &b, harness.now);
         }
-        assert_eq!(world.run(seconds(2)), []);
-        assert_eq!(world.run(seconds(1)), [Down(b.clone())]);
-        let ago = |span| world.now.saturating_sub(seconds(span));
+        assert_eq!(harness.run(seconds(2)), []);
+        assert_eq!(harness.run(seconds(1)), [Down(b.clone())]);
+        let ago = |span| harness.now.saturating_sub(seconds(span));
         let (long_ago, lately) = (ago(3), ago(1));
-        world.core.handle_heard(world.now, &b, long_ago);
-        assert_eq!(world.events(), []);
-        world.core.handle_heard(world.now, &b, lately);
-        assert_eq!(world.events(), [Up(b)]);
+        harness.core.handle_received(harness.now, &b, long_ago);
+        assert_eq!(harness.events(), []);
+        harness.core.handle_received(harness.now, &b, lately);
+        assert_eq!(harness.events(), [Up(b)]);
     }
 
     #[test]
     fn a_member_that_is_down_for_the_grace_period_is_gone_and_never_returns() {
-        let mut world = World::new();
+        let mut harness = Harness::new();
         let b = member("b", 1);
-        world.see(std::slice::from_ref(&b));
-        world.see(&[]);
-        assert_eq!(world.run(GRACE), [Gone(b.clone(), GoneReason::GraceOver)]);
-        assert_eq!(world.see(std::slice::from_ref(&b)), []);
-        assert!(!world.core.handle_contact(world.now, &b));
-        assert_eq!(world.core.state(&b), Some(MemberState::Gone));
-        assert_eq!(world.core.returned().collect::<Vec<_>>(), [&b]);
+        harness.see(std::slice::from_ref(&b));
+        harness.see(&[]);
+        assert_eq!(harness.run(GRACE), [Gone(b.clone(), GoneReason::GraceOver)]);
+        assert_eq!(harness.see(std::slice::from_ref(&b)), []);
+        assert!(!harness.core.handle_contact(harness.now, &b));
+        assert_eq!(harness.core.state(&b), Some(MemberState::Gone));
+        assert_eq!(harness.core.unnotified().collect::<Vec<_>>(), [&b]);
         let next = member("b", 2);
-        assert_eq!(world.see(&[b, next.clone()]), [Up(next)]);
-        assert_eq!(world.core.returned().count(), 0);
+        assert_eq!(harness.see(&[b, next.clone()]), [Up(next)]);
+        assert_eq!(harness.core.unnotified().count(), 0);
     }
 
     /// A seed that restarts after a long time must be found before it continues alone.
     #[test]
     fn down_members_and_missing_seeds_are_contacted_even_if_the_seed_is_gone() {
-        let mut world = World::new();
+        let mut harness = Harness::new();
         let (up, down, gone) = (member("b", 1), member("c", 2), member("d", 3));
-        world.see(&[up.clone(), down.clone(), gone.clone()]);
-        world.core.handle_declared_gone(gone.origin(), GoneReason::GraceOver);
-        world.see(std::slice::from_ref(&up));
+        harness.see(&[up.clone(), down.clone(), gone.clone()]);
+        harness.core.handle_declared_gone(gone.origin(), GoneReason::GraceOver);
+        harness.see(std::slice::from_ref(&up));
         let seeds = [member("me", 5).addr, up.addr, down.addr, gone.addr];
         let mut rng = SmallRng::seed_from_u64(1);
-        assert_eq!(world.core.to_greet(&seeds, &mut rng), [down.addr, gone.addr]);
+        assert_eq!(harness.core.addrs_to_contact(&seeds, &mut rng), [down.addr, gone.addr]);
     }
 
     #[test]
     fn about_two_nodes_contact_a_missing_seed_per_round_at_any_cluster_size() {
         let mut rng = SmallRng::seed_from_u64(1);
         for nodes in [3_u64, 30, 300] {
-            let mut world = World::new();
+            let mut harness = Harness::new();
             let others: Vec<Member> = (1..nodes).map(|n| member(&format!("n{n}"), 100 + n)).collect();
-            world.see(&others);
+            harness.see(&others);
             let seed = [member("seed", 1).addr];
-            let greetings: usize = (0..100 * nodes).map(|_| world.core.to_greet(&seed, &mut rng).len()).sum();
-            assert!((150..250).contains(&greetings), "{greetings} of {nodes} nodes in a hundred rounds");
+            let contacts: usize = (0..100 * nodes).map(|_| harness.core.addrs_to_contact(&seed, &mut rng).len()).sum();
+            assert!((150..250).contains(&contacts), "{contacts} of {nodes} nodes in a hundred rounds");
         }
     }
 
     #[test]
     fn a_pause_of_this_process_does_not_count_towards_the_grace_period() {
-        let mut world = World::new();
+        let mut harness = Harness::new();
         let b = member("b", 1);
-        world.see(std::slice::from_ref(&b));
-        world.see(&[]);
-        world.now += GRACE * 6;
-        world.core.handle_tick(world.now);
-        assert_eq!(world.events(), []);
-        assert_eq!(world.run(GRACE), [Gone(b, GoneReason::GraceOver)]);
+        harness.see(std::slice::from_ref(&b));
+        harness.see(&[]);
+        harness.now += GRACE * 6;
+        harness.core.handle_tick(harness.now);
+        assert_eq!(harness.events(), []);
+        assert_eq!(harness.run(GRACE), [Gone(b, GoneReason::GraceOver)]);
     }
 
     #[test]
     fn a_newer_incarnation_makes_the_older_gone_and_an_older_one_changes_nothing() {
-        let mut world = World::new();
+        let mut harness = Harness::new();
         let (old, new) = (member("b", 1), member("b", 2));
-        world.see(std::slice::from_ref(&old));
+        harness.see(std::slice::from_ref(&old));
         assert_eq!(
-            world.see(&[old.clone(), new.clone()]),
+            harness.see(&[old.clone(), new.clone()]),
             [Gone(old.clone(), GoneReason::Superseded), Up(new.clone())]
         );
-        assert_eq!(world.see(&[old.clone(), new.clone()]), []);
-        assert_eq!(world.core.highest(&old.node), Some(new.incarnation));
-        assert_eq!(world.see(&[member("b", 0), new]), []);
+        assert_eq!(harness.see(&[old.clone(), new.clone()]), []);
+        assert_eq!(harness.core.highest(&old.node), Some(new.incarnation));
+        assert_eq!(harness.see(&[member("b", 0), new]), []);
     }
 
     #[test]
     fn an_origin_that_a_peer_declared_gone_is_gone_here_whether_it_was_seen_or_not() {
-        let mut world = World::new();
+        let mut harness = Harness::new();
         let (b, c) = (member("b", 1), member("c", 1));
-        world.see(std::slice::from_ref(&b));
-        world.core.handle_declared_gone(b.origin(), GoneReason::GraceOver);
-        world.core.handle_declared_gone(c.origin(), GoneReason::GraceOver);
-        assert_eq!(world.events(), [Gone(b.clone(), GoneReason::GraceOver)]);
-        assert_eq!(world.see(&[b.clone(), c.clone()]), []);
-        assert_eq!(world.core.returned().collect::<Vec<_>>(), [&b, &c], "both must be notified");
+        harness.see(std::slice::from_ref(&b));
+        harness.core.handle_declared_gone(b.origin(), GoneReason::GraceOver);
+        harness.core.handle_declared_gone(c.origin(), GoneReason::GraceOver);
+        assert_eq!(harness.events(), [Gone(b.clone(), GoneReason::GraceOver)]);
+        assert_eq!(harness.see(&[b.clone(), c.clone()]), []);
+        assert_eq!(harness.core.unnotified().collect::<Vec<_>>(), [&b, &c], "both must be notified");
     }
 
     /// A node whose clock was set back must not be excluded until its former incarnation's grace period ends.
     #[test]
     fn a_stale_incarnation_is_notified_once_the_higher_one_is_not_up() {
-        let mut world = World::new();
+        let mut harness = Harness::new();
         let (low, high) = (member("b", 1), member("b", 2));
-        world.see(std::slice::from_ref(&high));
-        assert_eq!(world.see(&[low.clone(), high.clone()]), []);
-        assert_eq!(world.core.returned().count(), 0, "it may be stale gossip");
-        assert_eq!(world.see(std::slice::from_ref(&low)), [Down(high.clone())]);
-        assert_eq!(world.core.returned().collect::<Vec<_>>(), [&low]);
-        assert_eq!(world.core.highest(&low.node), Some(high.incarnation), "the incarnation to exceed");
+        harness.see(std::slice::from_ref(&high));
+        assert_eq!(harness.see(&[low.clone(), high.clone()]), []);
+        assert_eq!(harness.core.unnotified().count(), 0, "it may be stale gossip");
+        assert_eq!(harness.see(std::slice::from_ref(&low)), [Down(high.clone())]);
+        assert_eq!(harness.core.unnotified().collect::<Vec<_>>(), [&low]);
+        assert_eq!(harness.core.highest(&low.node), Some(high.incarnation), "the incarnation to exceed");
     }
 
     #[test]
     fn a_member_that_leaves_is_gone_immediately_even_if_only_gossip_reports_it() {
-        let mut world = World::new();
+        let mut harness = Harness::new();
         let (b, c) = (member("b", 1), member("c", 1));
-        world.see(&[b.clone(), c.clone()]);
-        world.core.handle_goodbye(b.origin());
-        assert_eq!(world.events(), [Gone(b.clone(), GoneReason::Left)]);
-        world.core.handle_goodbye(b.origin());
-        assert_eq!(world.events(), []);
-        let left = [Sighting { member: c.clone(), left: true, broken_links: None, version: None }];
-        world.core.handle_live(world.now, &left);
-        assert_eq!(world.events(), [Gone(c, GoneReason::Left)]);
-        let stranger = [Sighting { member: member("d", 1), left: true, broken_links: None, version: None }];
-        world.core.handle_live(world.now, &stranger);
-        assert_eq!(world.events(), [], "a node that was never Up is not announced Gone");
+        harness.see(&[b.clone(), c.clone()]);
+        harness.core.handle_leave(b.origin());
+        assert_eq!(harness.events(), [Gone(b.clone(), GoneReason::Left)]);
+        harness.core.handle_leave(b.origin());
+        assert_eq!(harness.events(), []);
+        let left = [LiveNode { member: c.clone(), left: true, broken_links: None, version: None }];
+        harness.core.handle_live(harness.now, &left);
+        assert_eq!(harness.events(), [Gone(c, GoneReason::Left)]);
+        let unknown = [LiveNode { member: member("d", 1), left: true, broken_links: None, version: None }];
+        harness.core.handle_live(harness.now, &unknown);
+        assert_eq!(harness.events(), [], "a node that was never Up is not announced Gone");
     }
 
     /// As when a laptop is suspended: the other nodes were paused too, and are silent until they resume.
     #[test]
     fn no_member_is_suspected_immediately_after_a_pause() {
-        let mut world = World::new();
+        let mut harness = Harness::new();
         let [b, c] = [member("b", 1), member("c", 1)];
-        world.see(&[b.clone(), c.clone()]);
-        world.now += seconds(4);
-        assert_eq!(world.see(&[]), []);
-        assert_eq!(world.run(seconds(2)), []);
-        assert_eq!(world.see(std::slice::from_ref(&b)), []);
-        assert_eq!(world.run(seconds(2)), [Down(c)]);
+        harness.see(&[b.clone(), c.clone()]);
+        harness.now += seconds(4);
+        assert_eq!(harness.see(&[]), []);
+        assert_eq!(harness.run(seconds(2)), []);
+        assert_eq!(harness.see(std::slice::from_ref(&b)), []);
+        assert_eq!(harness.run(seconds(2)), [Down(c)]);
     }
 
     #[test]
     fn a_handshake_makes_a_member_up_and_gossip_has_a_few_seconds_to_agree() {
-        let mut world = World::new();
+        let mut harness = Harness::new();
         let b = member("b", 1);
-        assert!(world.core.handle_contact(world.now, &b));
-        assert_eq!(world.events(), [Up(b.clone())]);
-        assert_eq!(world.see(&[]), []);
-        assert_eq!(world.run(CONTACT_WINDOW), [Down(b)]);
+        assert!(harness.core.handle_contact(harness.now, &b));
+        assert_eq!(harness.events(), [Up(b.clone())]);
+        assert_eq!(harness.see(&[]), []);
+        assert_eq!(harness.run(CONTACT_WINDOW), [Down(b)]);
     }
 
     #[test]
     fn no_member_is_suspected_immediately_after_a_gossip_restart() {
-        let mut world = World::new();
+        let mut harness = Harness::new();
         let b = member("b", 1);
-        world.see(std::slice::from_ref(&b));
-        world.core.handle_restart(world.now, member("me", 6));
-        assert_eq!(world.see(&[]), []);
-        assert_eq!(world.see(std::slice::from_ref(&b)), []);
-        assert_eq!(world.see(&[]), [Down(b)]);
+        harness.see(std::slice::from_ref(&b));
+        harness.core.handle_restart(harness.now, member("me", 6));
+        assert_eq!(harness.see(&[]), []);
+        assert_eq!(harness.see(std::slice::from_ref(&b)), []);
+        assert_eq!(harness.see(&[]), [Down(b)]);
     }
 
     /// Gossip that has seen no other node reports no change, so a member that died meanwhile would stay Up forever.
     #[test]
     fn a_member_not_seen_after_a_gossip_restart_is_down_after_the_contact_window() {
-        let mut world = World::new();
+        let mut harness = Harness::new();
         let b = member("b", 1);
-        world.see(std::slice::from_ref(&b));
-        world.core.handle_restart(world.now, member("me", 6));
-        assert_eq!(world.run(CONTACT_WINDOW), [Down(b)]);
+        harness.see(std::slice::from_ref(&b));
+        harness.core.handle_restart(harness.now, member("me", 6));
+        assert_eq!(harness.run(CONTACT_WINDOW), [Down(b)]);
     }
 
     #[test]
     fn a_newer_duplicate_supersedes_this_node_once_and_only_from_another_address() {
-        let mut world = World::new();
+        let mut harness = Harness::new();
         let mut shadow = member("me", 9);
         shadow.addr = member("me", 5).addr;
-        assert_eq!(world.see(&[member("me", 4), shadow]), []);
-        let namesake = member("me", 6);
-        assert_eq!(world.see(std::slice::from_ref(&namesake)), [Superseded(namesake.clone())]);
-        assert_eq!(world.see(&[namesake]), []);
+        assert_eq!(harness.see(&[member("me", 4), shadow]), []);
+        let duplicate = member("me", 6);
+        assert_eq!(harness.see(std::slice::from_ref(&duplicate)), [Superseded(duplicate.clone())]);
+        assert_eq!(harness.see(&[duplicate]), []);
     }
 
     #[test]
@@ -694,23 +694,23 @@ mod tests {
     /// The layer above keeps its own record of Gone origins, and reports one that is announced as Up.
     #[test]
     fn an_incarnation_that_was_evicted_from_the_fence_is_fenced_again_when_it_is_reported() {
-        let mut world = World::new();
+        let mut harness = Harness::new();
         let evicted = member("b", 1);
-        world.core.handle_declared_gone(evicted.origin(), GoneReason::GraceOver);
+        harness.core.handle_declared_gone(evicted.origin(), GoneReason::GraceOver);
         for incarnation in 0..MAX_FENCED as u64 {
-            world.core.handle_declared_gone(member("c", incarnation).origin(), GoneReason::Left);
+            harness.core.handle_declared_gone(member("c", incarnation).origin(), GoneReason::Left);
         }
-        assert_eq!(world.see(std::slice::from_ref(&evicted)), [Up(evicted.clone())]);
-        world.core.handle_declared_gone(evicted.origin(), GoneReason::Reported);
-        assert_eq!(world.see(std::slice::from_ref(&evicted)), [Gone(evicted.clone(), GoneReason::Reported)]);
-        assert!(world.core.returned().eq([&evicted]), "it is told to take a new incarnation");
+        assert_eq!(harness.see(std::slice::from_ref(&evicted)), [Up(evicted.clone())]);
+        harness.core.handle_declared_gone(evicted.origin(), GoneReason::Reported);
+        assert_eq!(harness.see(std::slice::from_ref(&evicted)), [Gone(evicted.clone(), GoneReason::Reported)]);
+        assert!(harness.core.unnotified().eq([&evicted]), "it is told to take a new incarnation");
     }
 
     #[derive(Debug, Clone)]
     enum Step {
         See(Vec<(u8, u64, bool)>),
         Contact(u8, u64),
-        Goodbye(u8, u64),
+        Leave(u8, u64),
         Wait(u64),
     }
 
@@ -719,7 +719,7 @@ mod tests {
         prop_oneof![
             4 => proptest::collection::vec((0_u8..3, 0_u64..4, proptest::bool::weighted(0.1)), 0..4).prop_map(Step::See),
             1 => who().prop_map(|(node, incarnation)| Step::Contact(node, incarnation)),
-            1 => who().prop_map(|(node, incarnation)| Step::Goodbye(node, incarnation)),
+            1 => who().prop_map(|(node, incarnation)| Step::Leave(node, incarnation)),
             2 => (0_u64..400).prop_map(Step::Wait),
         ]
     }
@@ -728,28 +728,28 @@ mod tests {
         #[test]
         fn every_trace_keeps_the_invariants(steps in proptest::collection::vec(any_step(), 0..60)) {
             let named = |node: u8, incarnation| member(["b", "c", "d"][usize::from(node)], incarnation);
-            let mut world = World::new();
+            let mut harness = Harness::new();
             let mut announced: BTreeMap<Member, bool> = BTreeMap::new();
             let mut gone: BTreeSet<Member> = BTreeSet::new();
             for step in steps {
                 match step {
                     Step::See(seen) => {
-                        let seen: Vec<Sighting> = seen
+                        let seen: Vec<LiveNode> = seen
                             .into_iter()
-                            .map(|(node, incarnation, left)| Sighting { member: named(node, incarnation), left, broken_links: None, version: None })
+                            .map(|(node, incarnation, left)| LiveNode { member: named(node, incarnation), left, broken_links: None, version: None })
                             .collect();
-                        world.core.handle_live(world.now, &seen);
+                        harness.core.handle_live(harness.now, &seen);
                     }
                     Step::Contact(node, incarnation) => {
-                        world.core.handle_contact(world.now, &named(node, incarnation));
+                        harness.core.handle_contact(harness.now, &named(node, incarnation));
                     }
-                    Step::Goodbye(node, incarnation) => world.core.handle_goodbye(named(node, incarnation).origin()),
+                    Step::Leave(node, incarnation) => harness.core.handle_leave(named(node, incarnation).origin()),
                     Step::Wait(seconds) => {
-                        world.now += Duration::from_secs(seconds);
-                        world.core.handle_tick(world.now);
+                        harness.now += Duration::from_secs(seconds);
+                        harness.core.handle_tick(harness.now);
                     }
                 }
-                for event in world.events() {
+                for event in harness.events() {
                     match event {
                         Up(member) => {
                             prop_assert!(!gone.contains(&member), "invariant 1");
@@ -767,7 +767,7 @@ mod tests {
                 prop_assert_eq!(names.len(), announced.len(), "invariant 2");
                 for (member, is_up) in &announced {
                     let expected = if *is_up { MemberState::Up } else { MemberState::Down };
-                    prop_assert_eq!(world.core.state(member), Some(expected));
+                    prop_assert_eq!(harness.core.state(member), Some(expected));
                 }
             }
         }

@@ -13,26 +13,26 @@
 //! # Layout
 //! - [`membership`]: Up, Down and Gone
 //! - `seeds`: joining through seeds
-//! - `dialing`: outbound connections, and which node of a pair dials; `answering`: inbound handshakes
+//! - `dialing`: outbound connections, and which node of a pair dials; `accepting`: inbound handshakes
 //! - `links`: link registration, heartbeats and closing
-//! - `clocks`: cluster time
-//! - [`detour`]: TCP fallback for gossip
-//! - `reach`: broken links, and the nodes that are excluded because of them
+//! - `clock_sync`: cluster time
+//! - [`tcp_fallback`]: TCP fallback for gossip
+//! - `reachability`: broken links, and the nodes that are excluded because of them
 //! - `identity`: reincarnation and name conflicts
-//! - `leaving`: graceful leave
-//! - `told`: rate-limited and deduplicated logging
+//! - `leave`: graceful leave
+//! - `log`: rate-limited and deduplicated logging
 
-mod answering;
-mod clocks;
-pub mod detour;
+mod accepting;
+mod clock_sync;
 mod dialing;
 mod identity;
-mod leaving;
+mod leave;
 mod links;
+mod log;
 pub mod membership;
-mod reach;
+mod reachability;
 mod seeds;
-mod told;
+pub mod tcp_fallback;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -43,17 +43,17 @@ use std::time::Duration;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use self::clocks::Clocks;
-pub use self::clocks::Reading;
-pub use self::dialing::Reached;
-use self::dialing::{Call, Dialer};
-use self::leaving::Farewell;
-pub use self::leaving::Parting;
-use self::links::Kept;
-use self::membership::{Membership, MembershipEvent, Sighting};
-use self::reach::Reach;
+pub use self::clock_sync::ClockSample;
+use self::clock_sync::ClockSync;
+pub use self::dialing::DialResult;
+use self::dialing::{Dialer, PendingDial};
+pub use self::leave::LeaveOutcome;
+use self::leave::LeaveState;
+use self::links::ActiveLink;
+use self::log::{Level, MembershipLog};
+use self::membership::{LiveNode, Membership, MembershipEvent};
+use self::reachability::Reachability;
 use self::seeds::Seeds;
-use self::told::{Level, Told};
 use crate::clock::WallMs;
 use crate::config::ClusterConfig;
 use crate::counters::ClusterStats;
@@ -74,8 +74,8 @@ pub enum Output {
         /// Its name, as `host:port`.
         name: String,
     },
-    /// Connect to an address and perform the handshake, then call [`Core::handle_called`].
-    Call {
+    /// Connect to an address and perform the handshake, then call [`Core::handle_dial_result`].
+    Dial {
         /// The dial's number.
         number: u64,
         /// The address.
@@ -83,14 +83,14 @@ pub enum Output {
         /// The hello to send.
         hello: Box<Hello>,
     },
-    /// Start or restart gossip under the current identity, then call [`Core::handle_gossip_begun`].
-    Gossip,
+    /// Start or restart gossip under the current identity, then call [`Core::handle_gossip_started`].
+    StartGossip,
     /// Begin a gossip exchange with an address.
-    Greet(SocketAddr),
+    GossipWith(SocketAddr),
     /// Publish by gossip that this node has left.
-    SayLeft,
+    PublishLeft,
     /// Publish by gossip the live nodes to which this node has no link, replacing the previous set.
-    SayBroken(BTreeSet<Origin>),
+    PublishBrokenLinks(BTreeSet<Origin>),
     /// Set the offset of cluster time from this machine's wall clock, in milliseconds, replacing the previous one.
     CorrectClock(i64),
     /// Something was queued on a link: send it.
@@ -98,7 +98,7 @@ pub enum Output {
     /// A link was stopped: close its connection.
     Close(Link),
     /// Emit an event to the layer above.
-    Tell(ClusterEvent),
+    Emit(ClusterEvent),
     /// Joining has finished: either the node is running or it must not start.
     Started(Result<(), StartError>),
 }
@@ -120,11 +120,11 @@ enum Timer {
     /// Probe the seeds again.
     Probe,
     /// Redial a member.
-    Dial(NodeId),
+    Redial(NodeId),
     /// Allow another notice to a Gone incarnation.
     Notice(Origin),
     /// Check the read timeout and heartbeat of the link with this number.
-    Pulse(NodeId, u64),
+    CheckLink(NodeId, u64),
     /// Take a new incarnation, if one was requested.
     Reincarnate,
     /// Check whether the graceful leave has finished.
@@ -135,31 +135,31 @@ enum Timer {
 pub struct Core {
     config: Rc<ClusterConfig>,
     now: Duration,
-    began: Duration,
+    started_at: Duration,
     me: Member,
     phase: Phase,
     rng: SmallRng,
     membership: Membership,
-    links: BTreeMap<NodeId, Kept>,
+    links: BTreeMap<NodeId, ActiveLink>,
     /// Incarnations whose last link was lost and not replaced, so that nothing proves they are alive.
     lost_links: BTreeSet<Origin>,
-    reach: Reach,
-    clocks: Clocks,
+    reachability: Reachability,
+    clock_sync: ClockSync,
     last_link: u64,
-    calls: BTreeMap<u64, Call>,
-    last_call: u64,
+    dials: BTreeMap<u64, PendingDial>,
+    last_dial: u64,
     dialers: BTreeMap<NodeId, Dialer>,
     /// Incarnations with a Gone notice in progress.
     notices: BTreeSet<Origin>,
     seeds: Seeds,
     /// This node must take an incarnation above this one.
-    wanted_above: Option<Incarnation>,
+    reincarnate_above: Option<Incarnation>,
     reincarnated_at: Option<Duration>,
     is_superseded: bool,
-    farewell: Option<Farewell>,
+    leave_state: Option<LeaveState>,
     timers: BTreeSet<(Duration, Timer)>,
     outputs: VecDeque<Output>,
-    told: Told,
+    log: MembershipLog,
     /// Counters, which the shells also update.
     pub(crate) stats: ClusterStats,
 }
@@ -173,28 +173,28 @@ impl Core {
         let me = Member { node: config.node.clone(), incarnation, addr: config.advertise };
         Self {
             now,
-            began: now,
+            started_at: now,
             phase: Phase::Starting,
             rng,
             membership: Membership::new(me.clone(), &config),
             me,
             links: BTreeMap::new(),
             lost_links: BTreeSet::new(),
-            reach: Reach::default(),
-            clocks: Clocks::new(wall, now),
+            reachability: Reachability::default(),
+            clock_sync: ClockSync::new(wall, now),
             last_link: 0,
-            calls: BTreeMap::new(),
-            last_call: 0,
+            dials: BTreeMap::new(),
+            last_dial: 0,
             dialers: BTreeMap::new(),
             notices: BTreeSet::new(),
             seeds: Seeds::new(&config.seeds),
-            wanted_above: None,
+            reincarnate_above: None,
             reincarnated_at: None,
             is_superseded: false,
-            farewell: None,
+            leave_state: None,
             timers: BTreeSet::new(),
             outputs: VecDeque::new(),
-            told: Told::new(&config.node),
+            log: MembershipLog::new(&config.node),
             stats: ClusterStats::default(),
             config,
         }
@@ -215,12 +215,12 @@ impl Core {
         self.membership.members()
     }
 
-    /// Returns the details of the other members that are not Gone, sorted by name. `silent` holds the addresses from
+    /// Returns the details of the other members that are not Gone, sorted by name. `udp_blocked` holds the addresses from
     /// which no datagrams arrive.
-    pub fn details(&self, now: Duration, silent: &BTreeSet<SocketAddr>) -> Vec<MemberDetails> {
+    pub fn details(&self, now: Duration, udp_blocked: &BTreeSet<SocketAddr>) -> Vec<MemberDetails> {
         let details = |(member, state): (&Member, MemberState)| {
-            let kept = self.links.get(&member.node).filter(|kept| kept.link.peer() == member);
-            let clock = kept.and_then(|kept| kept.clock);
+            let active = self.links.get(&member.node).filter(|active| active.link.peer() == member);
+            let clock = active.and_then(|active| active.clock);
             MemberDetails {
                 member: member.clone(),
                 state,
@@ -228,11 +228,11 @@ impl Core {
                     .membership
                     .since(&member.node)
                     .map_or(Duration::ZERO, |since| now.saturating_sub(since)),
-                linked_for: kept.map(|kept| now.saturating_sub(kept.made)),
+                linked_for: active.map(|active| now.saturating_sub(active.established_at)),
                 round_trip: clock.map(|clock| clock.round_trip),
                 clock_ahead_ms: clock.map(|clock| clock.ahead_ms),
-                is_left_out: self.reach.is_left_out(member),
-                has_datagrams: !silent.contains(&member.addr),
+                is_left_out: self.reachability.is_excluded(member),
+                has_datagrams: !udp_blocked.contains(&member.addr),
                 version: self.membership.version(&member.node).map(str::to_owned),
             }
         };
@@ -262,12 +262,12 @@ impl Core {
         {
             match timer {
                 Timer::Probe => self.probe_missing(),
-                Timer::Dial(node) => self.dial_if_due(&node),
+                Timer::Redial(node) => self.dial_if_due(&node),
                 Timer::Notice(origin) => {
                     self.notices.remove(&origin);
                 }
-                Timer::Pulse(node, number) => self.feel_pulse(&node, number),
-                Timer::Reincarnate => self.reincarnate_if_wanted(),
+                Timer::CheckLink(node, number) => self.check_link(&node, number),
+                Timer::Reincarnate => self.reincarnate_if_requested(),
                 Timer::Leave => {}
             }
         }
@@ -276,32 +276,32 @@ impl Core {
     /// Handles the start of a gossip round. `wall` is this machine's wall clock time.
     pub fn handle_round(&mut self, now: Duration, wall: WallMs) {
         self.now = self.now.max(now);
-        self.tell_pause();
-        for kept in self.links.values() {
-            self.membership.handle_heard(self.now, kept.link.peer(), kept.link.last_heard());
+        self.log_pause();
+        for active in self.links.values() {
+            self.membership.handle_received(self.now, active.link.peer(), active.link.last_received());
         }
         self.membership.handle_tick(self.now);
-        self.follow_membership();
+        self.process_membership_events();
         self.sync_dialers();
-        self.look_at_links();
-        self.notice_strangers();
-        self.notice_step(wall);
-        self.follow_clocks();
-        let returned: Vec<Member> = self.membership.returned().cloned().collect();
-        for member in returned {
-            self.tell_gone(member);
+        self.update_reachability();
+        self.detect_mismatched_nodes();
+        self.detect_clock_step(wall);
+        self.sync_clock();
+        let unnotified: Vec<Member> = self.membership.unnotified().cloned().collect();
+        for member in unnotified {
+            self.send_gone_notice(member);
         }
-        for addr in self.membership.to_greet(&self.seed_addrs(), &mut self.rng) {
-            self.outputs.push_back(Output::Greet(addr));
+        for addr in self.membership.addrs_to_contact(&self.seed_addrs(), &mut self.rng) {
+            self.outputs.push_back(Output::GossipWith(addr));
         }
     }
 
     /// Handles the complete set of incarnations that gossip currently reports as alive.
-    pub fn handle_live(&mut self, now: Duration, live: &[Sighting]) {
+    pub fn handle_live(&mut self, now: Duration, live: &[LiveNode]) {
         self.now = self.now.max(now);
-        self.tell_pause();
+        self.log_pause();
         self.membership.handle_live(self.now, live);
-        self.follow_membership();
+        self.process_membership_events();
     }
 
     /// Marks an origin as Gone because a peer reported it to the layer above. The origin is never readmitted, and is
@@ -309,26 +309,26 @@ impl Core {
     pub fn declare_gone(&mut self, now: Duration, origin: Origin, reason: GoneReason) {
         self.now = self.now.max(now);
         self.membership.handle_declared_gone(origin, reason);
-        self.follow_membership();
+        self.process_membership_events();
     }
 
     /// Returns whether `line` has not been logged before, and records it.
-    pub(crate) fn is_news(&mut self, line: String) -> bool {
-        self.told.is_news(line)
+    pub(crate) fn should_log_once(&mut self, line: String) -> bool {
+        self.log.should_log_once(line)
     }
 
     fn since_start(&self) -> Duration {
-        self.now.saturating_sub(self.began)
+        self.now.saturating_sub(self.started_at)
     }
 
-    fn call_after(&mut self, wait: Duration, timer: Timer) {
+    fn set_timer(&mut self, wait: Duration, timer: Timer) {
         self.timers.insert((self.now + wait, timer));
     }
 
-    fn tell(&mut self, event: ClusterEvent) {
+    fn emit(&mut self, event: ClusterEvent) {
         // The layer above no longer consumes events during a leave.
         if self.phase != Phase::Leaving {
-            self.outputs.push_back(Output::Tell(event));
+            self.outputs.push_back(Output::Emit(event));
         }
     }
 
@@ -336,15 +336,15 @@ impl Core {
         matches!(self.membership.member(node), Some((_, MemberState::Up)))
     }
 
-    fn follow_membership(&mut self) {
-        let (mut has_changed, mut somebody_came) = (false, false);
+    fn process_membership_events(&mut self) {
+        let (mut has_changed, mut is_any_up) = (false, false);
         while let Some(event) = self.membership.poll_event() {
             has_changed = true;
             match event {
                 MembershipEvent::Up(member) => {
-                    somebody_came = true;
-                    self.told.change(self.now, &member, Level::Info, format_args!("{} is up", member.node));
-                    self.tell(ClusterEvent::MemberUp(member));
+                    is_any_up = true;
+                    self.log.state_change(self.now, &member, Level::Info, format_args!("{} is up", member.node));
+                    self.emit(ClusterEvent::MemberUp(member));
                 }
                 MembershipEvent::Down(member) => {
                     let (node, grace) = (&member.node, self.config.grace);
@@ -353,14 +353,14 @@ impl Core {
                          if it does not return within {grace:?}. Restart it if its process has exited; otherwise check \
                          its machine and network"
                     );
-                    self.told.change(self.now, &member, Level::Warning, silent);
-                    self.tell(ClusterEvent::MemberDown(member));
+                    self.log.state_change(self.now, &member, Level::Warning, silent);
+                    self.emit(ClusterEvent::MemberDown(member));
                 }
-                MembershipEvent::Gone(member, reason) => self.member_gone(member, reason),
-                MembershipEvent::Superseded(by) => self.superseded(by),
+                MembershipEvent::Gone(member, reason) => self.handle_member_gone(member, reason),
+                MembershipEvent::Superseded(by) => self.handle_superseded(by),
             }
         }
-        if somebody_came {
+        if is_any_up {
             self.dial_all_waiting();
         }
         if has_changed {
@@ -368,15 +368,15 @@ impl Core {
         }
     }
 
-    fn member_gone(&mut self, member: Member, reason: GoneReason) {
-        let words = self.told.gone(&member, reason);
-        self.told.forget(&member.node);
+    fn handle_member_gone(&mut self, member: Member, reason: GoneReason) {
+        let description = self.log.member_gone(&member, reason);
+        self.log.forget(&member.node);
         self.lost_links.remove(&member.origin());
-        if self.links.get(&member.node).is_some_and(|kept| kept.link.peer().incarnation == member.incarnation) {
-            self.drop_link(&member.node, words);
+        if self.links.get(&member.node).is_some_and(|active| active.link.peer().incarnation == member.incarnation) {
+            self.drop_link(&member.node, description);
         }
-        self.forget_dialer(&member);
-        self.tell(ClusterEvent::MemberGone(member, reason));
+        self.remove_dialer(&member);
+        self.emit(ClusterEvent::MemberGone(member, reason));
     }
 }
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use tracing::{info, warn};
 
-use super::dialing::{Purpose, Reached};
+use super::dialing::{DialPurpose, DialResult};
 use super::{Core, Output, Phase, Timer};
 use crate::backoff::Backoff;
 use crate::error::StartError;
@@ -24,8 +24,8 @@ use crate::id::{Incarnation, NodeId};
 use crate::limits::MAX_ADDRS_PER_SEED;
 use crate::link::handshake::Refusal;
 use crate::member::{Member, MemberState};
-use crate::pace::{FOUND_ROUNDS, PROBE_MAX, PROBE_MIN};
 use crate::ports;
+use crate::timing::{DISCOVERY_ROUNDS, MAX_PROBE_DELAY, MIN_PROBE_DELAY};
 
 /// The longest delay between probe rounds during startup.
 const START_PROBE_MAX: Duration = Duration::from_secs(1);
@@ -35,14 +35,14 @@ const START_PROBE_MAX: Duration = Duration::from_secs(1);
 pub(super) struct Seeds {
     all: Vec<Seed>,
     /// The seeds that are probed in this round.
-    asked: Vec<usize>,
+    probing: Vec<usize>,
     /// How many of them have no outcome yet.
-    open: usize,
+    pending: usize,
     backoff: Backoff,
     /// Whether any seed has ever accepted this node. If so, unreachable seeds are not the reason why it is alone.
     was_reached: bool,
     /// The last count of connections and datagrams from nodes with different keys, settings or versions.
-    strangers: u64,
+    mismatches: u64,
     /// Whether the `Alone` event may still be emitted.
     may_be_alone: bool,
 }
@@ -54,34 +54,34 @@ struct Seed {
     host_port: String,
     /// How many more ports the range has.
     spare_ports: u16,
-    outcome: Option<Outcome>,
-    /// The outcomes of its addresses in this round. `silent` counts those still pending.
-    said: Vec<(SocketAddr, Outcome)>,
-    silent: usize,
+    outcome: Option<ProbeOutcome>,
+    /// The outcomes of its addresses in this round. `pending_addrs` counts those still pending.
+    addr_outcomes: Vec<(SocketAddr, ProbeOutcome)>,
+    pending_addrs: usize,
     /// The nodes that last accepted this node there.
     last_members: Vec<Member>,
     /// Since when the seed has been unreachable.
-    silent_since: Option<Duration>,
+    unreachable_since: Option<Duration>,
     is_reported_missing: bool,
 }
 
 /// The outcome of probing one seed, across all its addresses.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Outcome {
+enum ProbeOutcome {
     Accepted(Vec<Member>),
     Refused(Refusal),
     Unreachable(String),
-    Yourself,
+    OwnAddress,
     /// Another process with this node's name, to which this node does not yield.
-    Namesake,
+    DuplicateName,
 }
 
 /// The startup decision after a round of probes.
-enum Verdict {
-    GoOn,
-    Renumber(Incarnation),
+enum StartDecision {
+    Proceed,
+    Reincarnate(Incarnation),
     /// The node must not start, unless the outcome changes before `join_timeout`.
-    Unless(StartError),
+    FailAtTimeout(StartError),
     Fail(StartError),
 }
 
@@ -89,11 +89,11 @@ impl Seeds {
     pub(super) fn new(names: &[String]) -> Self {
         Self {
             all: names.iter().map(|name| Seed::new(name)).collect(),
-            asked: Vec::new(),
-            open: 0,
-            backoff: Backoff::new(PROBE_MIN, START_PROBE_MAX),
+            probing: Vec::new(),
+            pending: 0,
+            backoff: Backoff::new(MIN_PROBE_DELAY, START_PROBE_MAX),
             was_reached: false,
-            strangers: 0,
+            mismatches: 0,
             may_be_alone: false,
         }
     }
@@ -102,31 +102,37 @@ impl Seeds {
         &self.all[seed].name
     }
 
-    fn accepted(&self) -> usize {
-        self.all.iter().filter(|seed| matches!(seed.outcome, Some(Outcome::Accepted(_)))).count()
+    fn accepted_count(&self) -> usize {
+        self.all.iter().filter(|seed| matches!(seed.outcome, Some(ProbeOutcome::Accepted(_)))).count()
     }
 
     /// How many seeds are not this node itself.
-    fn wanted(&self) -> usize {
-        self.all.iter().filter(|seed| seed.outcome != Some(Outcome::Yourself)).count()
+    fn other_count(&self) -> usize {
+        self.all.iter().filter(|seed| seed.outcome != Some(ProbeOutcome::OwnAddress)).count()
     }
 
     fn refusals(&self) -> impl Iterator<Item = (&str, &Refusal)> {
         self.all.iter().filter_map(|seed| match &seed.outcome {
-            Some(Outcome::Refused(refusal)) => Some((seed.name.as_str(), refusal)),
-            Some(Outcome::Accepted(_) | Outcome::Unreachable(_) | Outcome::Yourself | Outcome::Namesake) | None => None,
+            Some(ProbeOutcome::Refused(refusal)) => Some((seed.name.as_str(), refusal)),
+            Some(
+                ProbeOutcome::Accepted(_)
+                | ProbeOutcome::Unreachable(_)
+                | ProbeOutcome::OwnAddress
+                | ProbeOutcome::DuplicateName,
+            )
+            | None => None,
         })
     }
 
     /// Each seed that was not reached, and why.
-    fn tried(&self) -> Vec<(String, String)> {
+    fn failures(&self) -> Vec<(String, String)> {
         let why = |seed: &Seed| match seed.outcome.as_ref()? {
-            Outcome::Unreachable(why) => Some(why.clone()),
-            Outcome::Refused(refusal) => Some(refusal.to_string()),
-            Outcome::Yourself if seed.is_range() => None,
-            Outcome::Yourself => Some("it is this node itself".to_owned()),
-            Outcome::Namesake => Some("the process there has this node's name".to_owned()),
-            Outcome::Accepted(_) => None,
+            ProbeOutcome::Unreachable(why) => Some(why.clone()),
+            ProbeOutcome::Refused(refusal) => Some(refusal.to_string()),
+            ProbeOutcome::OwnAddress if seed.is_range() => None,
+            ProbeOutcome::OwnAddress => Some("it is this node itself".to_owned()),
+            ProbeOutcome::DuplicateName => Some("the process there has this node's name".to_owned()),
+            ProbeOutcome::Accepted(_) => None,
         };
         self.all.iter().filter_map(|seed| Some((seed.name.clone(), why(seed)?))).collect()
     }
@@ -143,23 +149,31 @@ impl Core {
     /// because gossiping with it would stop the older of the two.
     pub(super) fn seed_addrs(&self) -> Vec<SocketAddr> {
         let seeds = self.seeds.all.iter().flat_map(|seed| &seed.last_members);
-        seeds.filter(|seed| self.live_namesake(seed).is_none()).map(|seed| seed.addr).collect()
+        seeds.filter(|seed| self.live_duplicate(seed).is_none()).map(|seed| seed.addr).collect()
     }
 
     /// Probes the seeds that are not members.
     pub(super) fn probe_missing(&mut self) {
         let is_missing = |seed: &Seed| match &seed.outcome {
-            Some(Outcome::Accepted(members)) => {
-                seed.is_range() || self.lacks_nodes() || !members.iter().all(|member| self.is_up(&member.node))
+            Some(ProbeOutcome::Accepted(members)) => {
+                seed.is_range()
+                    || self.is_below_expected_size()
+                    || !members.iter().all(|member| self.is_up(&member.node))
             }
-            Some(Outcome::Refused(_) | Outcome::Unreachable(_) | Outcome::Yourself | Outcome::Namesake) | None => true,
+            Some(
+                ProbeOutcome::Refused(_)
+                | ProbeOutcome::Unreachable(_)
+                | ProbeOutcome::OwnAddress
+                | ProbeOutcome::DuplicateName,
+            )
+            | None => true,
         };
         let missing = self.seeds.all.iter().enumerate().filter(|(_, seed)| is_missing(seed));
         let missing: Vec<usize> = missing.map(|(index, _)| index).collect();
-        self.seeds.open = missing.len();
-        self.seeds.asked.clone_from(&missing);
+        self.seeds.pending = missing.len();
+        self.seeds.probing.clone_from(&missing);
         if missing.is_empty() {
-            self.round_over();
+            self.finish_probe_round();
         }
         for seed in missing {
             let host_port = &self.seeds.all[seed].host_port;
@@ -171,50 +185,50 @@ impl Core {
     }
 
     /// Whether fewer than `fleet_size` nodes are Up. A seed's name may resolve to more nodes by now.
-    fn lacks_nodes(&self) -> bool {
+    fn is_below_expected_size(&self) -> bool {
         1 + self.members().filter(|(_, state)| *state == MemberState::Up).count() < self.config.fleet_size
     }
 
     /// Detects an existing cluster with different keys or settings. Its nodes keep probing their seeds, so this node
     /// learns of it if it is one of them.
-    pub(super) fn notice_strangers(&mut self) {
-        let unsealed = self.config.keyring.as_ref().map_or(0, |keyring| keyring.refused_datagrams());
+    pub(super) fn detect_mismatched_nodes(&mut self) {
+        let undecryptable = self.config.keyring.as_ref().map_or(0, |keyring| keyring.refused_datagrams());
         let refused = &self.stats.refused;
-        let strangers = unsealed + refused.no_key + refused.other_setting + refused.incompatible_version;
-        if std::mem::replace(&mut self.seeds.strangers, strangers) < strangers && self.lacks_nodes() {
-            self.tell(ClusterEvent::Refused);
+        let mismatches = undecryptable + refused.no_key + refused.other_setting + refused.incompatible_version;
+        if std::mem::replace(&mut self.seeds.mismatches, mismatches) < mismatches && self.is_below_expected_size() {
+            self.emit(ClusterEvent::Refused);
         }
     }
 
     /// Handles the result of resolving a seed's name.
     pub fn handle_resolved(&mut self, now: Duration, seed: usize, addrs: Result<Vec<SocketAddr>, String>) {
         self.now = self.now.max(now);
-        let addrs = match addrs.and_then(|addrs| self.reachable(addrs)) {
+        let addrs = match addrs.and_then(|addrs| self.filter_reachable(addrs)) {
             Ok(addrs) => addrs,
             Err(why) => {
-                self.seed_answered(seed, Outcome::Unreachable(why));
+                self.record_seed_outcome(seed, ProbeOutcome::Unreachable(why));
                 return;
             }
         };
         let spare = self.seeds.all[seed].spare_ports;
-        let addrs: Vec<SocketAddr> = addrs.into_iter().flat_map(|addr| ports::each(addr, spare)).collect();
-        self.seeds.all[seed].said.clear();
-        self.seeds.all[seed].silent = addrs.len();
+        let addrs: Vec<SocketAddr> = addrs.into_iter().flat_map(|addr| ports::addrs(addr, spare)).collect();
+        self.seeds.all[seed].addr_outcomes.clear();
+        self.seeds.all[seed].pending_addrs = addrs.len();
         for addr in addrs {
-            let linked = self.links.values().map(|kept| kept.link.peer()).find(|peer| peer.addr == addr).cloned();
+            let linked = self.links.values().map(|active| active.link.peer()).find(|peer| peer.addr == addr).cloned();
             if addr == self.me.addr {
-                self.address_said(seed, addr, Outcome::Yourself);
-            } else if let Some(peer) = linked.filter(|_| spare > 0 || self.lacks_nodes()) {
+                self.record_addr_outcome(seed, addr, ProbeOutcome::OwnAddress);
+            } else if let Some(peer) = linked.filter(|_| spare > 0 || self.is_below_expected_size()) {
                 // Skip the linked address: this seed is probed repeatedly only for its other addresses.
-                self.address_said(seed, addr, Outcome::Accepted(vec![peer]));
+                self.record_addr_outcome(seed, addr, ProbeOutcome::Accepted(vec![peer]));
             } else {
-                self.call(addr, Purpose::Probe(seed), None, None);
+                self.start_dial(addr, DialPurpose::Probe(seed), None, None);
             }
         }
     }
 
     /// Filters a seed's addresses to those that this node can reach.
-    fn reachable(&self, mut addrs: Vec<SocketAddr>) -> Result<Vec<SocketAddr>, String> {
+    fn filter_reachable(&self, mut addrs: Vec<SocketAddr>) -> Result<Vec<SocketAddr>, String> {
         let listen = self.config.listen;
         if listen.is_ipv4() && !addrs.is_empty() && !addrs.iter().any(SocketAddr::is_ipv4) {
             return Err(format!("it has only IPv6 addresses, and this node listens on IPv4 ({listen})"));
@@ -227,49 +241,52 @@ impl Core {
     }
 
     /// Handles the result of probing one of a seed's addresses.
-    pub(super) fn probed(&mut self, seed: usize, addr: SocketAddr, reached: Reached) {
-        let outcome = match reached {
-            Reached::Accepted(member, _) => Outcome::Accepted(vec![member]),
-            Reached::Refused(Refusal::Yourself) => Outcome::Yourself,
-            Reached::Refused(refusal) => Outcome::Refused(refusal),
-            Reached::Nobody(why) => Outcome::Unreachable(why),
+    pub(super) fn handle_probe_result(&mut self, seed: usize, addr: SocketAddr, result: DialResult) {
+        let outcome = match result {
+            DialResult::Accepted(member, _) => ProbeOutcome::Accepted(vec![member]),
+            DialResult::Refused(Refusal::Yourself) => ProbeOutcome::OwnAddress,
+            DialResult::Refused(refusal) => ProbeOutcome::Refused(refusal),
+            DialResult::Unreachable(why) => ProbeOutcome::Unreachable(why),
         };
-        let is_of_fleet = |refusal: &Refusal| is_final(refusal) && !matches!(refusal, Refusal::OtherCluster { .. });
-        if self.lacks_nodes() && matches!(&outcome, Outcome::Refused(refusal) if is_of_fleet(refusal)) {
-            self.tell(ClusterEvent::Refused);
+        let is_own_cluster =
+            |refusal: &Refusal| is_permanent(refusal) && !matches!(refusal, Refusal::OtherCluster { .. });
+        if self.is_below_expected_size()
+            && matches!(&outcome, ProbeOutcome::Refused(refusal) if is_own_cluster(refusal))
+        {
+            self.emit(ClusterEvent::Refused);
         }
-        self.address_said(seed, addr, outcome);
+        self.record_addr_outcome(seed, addr, outcome);
     }
 
     /// Handles a probe that found a process with this node's name.
-    pub(super) fn probed_namesake(&mut self, seed: usize, addr: SocketAddr) {
-        self.address_said(seed, addr, Outcome::Namesake);
+    pub(super) fn handle_duplicate_name(&mut self, seed: usize, addr: SocketAddr) {
+        self.record_addr_outcome(seed, addr, ProbeOutcome::DuplicateName);
     }
 
-    fn address_said(&mut self, index: usize, addr: SocketAddr, outcome: Outcome) {
+    fn record_addr_outcome(&mut self, index: usize, addr: SocketAddr, outcome: ProbeOutcome) {
         let seed = &mut self.seeds.all[index];
-        seed.said.push((addr, outcome));
-        seed.silent -= 1;
-        if seed.silent == 0 {
-            let outcome = best(std::mem::take(&mut seed.said), seed.is_range());
-            self.seed_answered(index, outcome);
+        seed.addr_outcomes.push((addr, outcome));
+        seed.pending_addrs -= 1;
+        if seed.pending_addrs == 0 {
+            let outcome = combine_outcomes(std::mem::take(&mut seed.addr_outcomes), seed.is_range());
+            self.record_seed_outcome(index, outcome);
         }
     }
 
-    fn seed_answered(&mut self, seed: usize, outcome: Outcome) {
+    fn record_seed_outcome(&mut self, seed: usize, outcome: ProbeOutcome) {
         let now = self.since_start();
-        self.seeds.was_reached |= matches!(outcome, Outcome::Accepted(_));
-        self.seeds.all[seed].note(&self.me.node, now, outcome);
-        self.seeds.open -= 1;
-        if self.seeds.open == 0 {
-            self.round_over();
+        self.seeds.was_reached |= matches!(outcome, ProbeOutcome::Accepted(_));
+        self.seeds.all[seed].record_outcome(&self.me.node, now, outcome);
+        self.seeds.pending -= 1;
+        if self.seeds.pending == 0 {
+            self.finish_probe_round();
         }
     }
 
-    fn round_over(&mut self) {
+    fn finish_probe_round(&mut self) {
         match self.phase {
-            Phase::Starting => self.start_or_ask_again(),
-            Phase::Running => self.keep_asking(),
+            Phase::Starting => self.start_or_retry(),
+            Phase::Running => self.continue_probing(),
             Phase::Leaving => {}
         }
     }
@@ -278,34 +295,34 @@ impl Core {
 
     /// Starts the node after the first round, unless its name is in use, every seed refuses it, or `require_join` is
     /// set and no seed has accepted it.
-    fn start_or_ask_again(&mut self) {
-        let is_over = self.since_start() >= self.config.join_timeout;
-        let must_wait = self.config.require_join && self.seeds.accepted() == 0;
-        let failure = match self.verdict() {
-            Verdict::Renumber(above) => {
-                self.renumber(above);
+    fn start_or_retry(&mut self) {
+        let has_timed_out = self.since_start() >= self.config.join_timeout;
+        let must_wait = self.config.require_join && self.seeds.accepted_count() == 0;
+        let failure = match self.start_decision() {
+            StartDecision::Reincarnate(above) => {
+                self.replace_stale_incarnation(above);
                 return;
             }
-            Verdict::GoOn if !must_wait => {
-                self.outputs.push_back(Output::Gossip);
+            StartDecision::Proceed if !must_wait => {
+                self.outputs.push_back(Output::StartGossip);
                 return;
             }
-            Verdict::GoOn if is_over => Some(StartError::NobodyReached { tried: self.seeds.tried() }),
-            Verdict::Unless(error) if is_over => Some(error),
-            Verdict::Fail(error) => Some(error),
-            Verdict::GoOn | Verdict::Unless(_) => None,
+            StartDecision::Proceed if has_timed_out => Some(StartError::NobodyReached { tried: self.seeds.failures() }),
+            StartDecision::FailAtTimeout(error) if has_timed_out => Some(error),
+            StartDecision::Fail(error) => Some(error),
+            StartDecision::Proceed | StartDecision::FailAtTimeout(_) => None,
         };
         if let Some(error) = failure {
             self.outputs.push_back(Output::Started(Err(error)));
         } else {
-            let wait = self.seeds.backoff.next_wait(&mut self.rng);
-            self.call_after(wait, Timer::Probe);
+            let wait = self.seeds.backoff.next_delay(&mut self.rng);
+            self.set_timer(wait, Timer::Probe);
         }
     }
 
     /// Replaces a stale incarnation before any node other than the seeds has seen it.
-    fn renumber(&mut self, above: Incarnation) {
-        self.wanted_above = None;
+    fn replace_stale_incarnation(&mut self, above: Incarnation) {
+        self.reincarnate_above = None;
         let old = self.me.incarnation;
         self.take_incarnation_above(above);
         info!(node = %self.me.node, "a seed knows incarnation {above} of this node, so this node starts as {} instead of {old}", self.me.incarnation);
@@ -316,10 +333,10 @@ impl Core {
         self.probe_missing();
     }
 
-    fn verdict(&self) -> Verdict {
+    fn start_decision(&self) -> StartDecision {
         for (seed, refusal) in self.seeds.refusals() {
             if let Refusal::NameInUse { addr, incarnation } = refusal {
-                return Verdict::Unless(StartError::NameInUse {
+                return StartDecision::FailAtTimeout(StartError::NameInUse {
                     node: self.me.node.to_string(),
                     seed: seed.to_owned(),
                     addr: *addr,
@@ -341,36 +358,40 @@ impl Core {
             | Refusal::Unready => None,
         });
         if let Some(above) = known.max() {
-            return Verdict::Renumber(above);
+            return StartDecision::Reincarnate(above);
         }
-        let finally = self.seeds.refusals().filter(|(_, refusal)| is_final(refusal)).count();
-        if finally == 0 || self.seeds.accepted() > 0 {
-            return Verdict::GoOn;
+        let permanent = self.seeds.refusals().filter(|(_, refusal)| is_permanent(refusal)).count();
+        if permanent == 0 || self.seeds.accepted_count() > 0 {
+            return StartDecision::Proceed;
         }
         let refusals = self.seeds.refusals().map(|(seed, refusal)| (seed.to_owned(), refusal.clone())).collect();
         let error = StartError::Refused { refusals };
         // One address may now belong to another cluster, while the others belong to nodes that are still starting.
-        if finally == self.seeds.wanted() { Verdict::Fail(error) } else { Verdict::Unless(error) }
+        if permanent == self.seeds.other_count() {
+            StartDecision::Fail(error)
+        } else {
+            StartDecision::FailAtTimeout(error)
+        }
     }
 
     /// Completes the join: adds the seeds that accepted this node as members, and reports the result of the first
     /// round.
-    pub(super) fn run(&mut self) {
+    pub(super) fn finish_join(&mut self) {
         self.phase = Phase::Running;
-        self.seeds.backoff = Backoff::new(PROBE_MIN, PROBE_MAX);
+        self.seeds.backoff = Backoff::new(MIN_PROBE_DELAY, MAX_PROBE_DELAY);
         for seed in 0..self.seeds.all.len() {
-            self.approach(seed);
+            self.apply_seed_outcome(seed);
         }
-        let answered = self.seeds.accepted();
-        self.tell(ClusterEvent::SeedsTried { answered });
-        self.seeds.may_be_alone = answered == 0;
+        let accepted = self.seeds.accepted_count();
+        self.emit(ClusterEvent::SeedsTried { accepted });
+        self.seeds.may_be_alone = accepted == 0;
         if self.seeds.all.is_empty() {
-            self.tell_alone();
+            self.report_alone();
         } else {
-            self.ask_again_later();
+            self.schedule_probe();
         }
-        if self.wanted_above.is_some() {
-            self.reincarnate_later();
+        if self.reincarnate_above.is_some() {
+            self.schedule_reincarnation();
         }
         self.outputs.push_back(Output::Started(Ok(())));
     }
@@ -378,79 +399,85 @@ impl Core {
     // ---- after startup
 
     /// Keeps probing the seeds that are not members, indefinitely.
-    fn keep_asking(&mut self) {
+    fn continue_probing(&mut self) {
         // Use only this round's results. A seed that answered earlier may have gone Down since.
-        for seed in std::mem::take(&mut self.seeds.asked) {
-            self.approach(seed);
+        for seed in std::mem::take(&mut self.seeds.probing) {
+            self.apply_seed_outcome(seed);
         }
-        if self.seeds.may_be_alone && self.since_start() >= self.alone_after() && self.seeds.accepted() == 0 {
-            self.tell_alone();
+        if self.seeds.may_be_alone && self.since_start() >= self.alone_timeout() && self.seeds.accepted_count() == 0 {
+            self.report_alone();
         }
-        let (node, now, bound) = (&self.me.node, self.since_start(), self.config.join_timeout);
+        let (node, now, timeout) = (&self.me.node, self.since_start(), self.config.join_timeout);
         for seed in &mut self.seeds.all {
-            seed.tell_missing(node, now, bound);
+            seed.warn_if_unreachable(node, now, timeout);
         }
-        self.ask_again_later();
+        self.schedule_probe();
     }
 
-    fn ask_again_later(&mut self) {
-        let wait = if self.seeds.accepted() > 0 {
-            Backoff::new(PROBE_MAX, PROBE_MAX).next_wait(&mut self.rng)
+    fn schedule_probe(&mut self) {
+        let wait = if self.seeds.accepted_count() > 0 {
+            Backoff::new(MAX_PROBE_DELAY, MAX_PROBE_DELAY).next_delay(&mut self.rng)
         } else {
-            let wait = self.seeds.backoff.next_wait(&mut self.rng);
-            let left = self.alone_after().saturating_sub(self.since_start());
+            let wait = self.seeds.backoff.next_delay(&mut self.rng);
+            let left = self.alone_timeout().saturating_sub(self.since_start());
             if self.seeds.may_be_alone && !left.is_zero() { wait.min(left) } else { wait }
         };
-        self.call_after(wait, Timer::Probe);
+        self.set_timer(wait, Timer::Probe);
     }
 
     /// Treats a seed's acceptance as a sign of life, unless the seed is already Up. A seed that is Gone here is
     /// notified.
-    fn approach(&mut self, seed: usize) {
+    fn apply_seed_outcome(&mut self, seed: usize) {
         match self.seeds.all[seed].outcome.clone() {
-            Some(Outcome::Accepted(members)) => {
+            Some(ProbeOutcome::Accepted(members)) => {
                 for member in members {
                     // A linked seed may have been counted without a probe, so only its link shows whether it is alive.
                     if self.is_up(&member.node) || self.has_link_with(&member) {
                         continue;
                     }
                     let is_member = self.membership.handle_contact(self.now, &member);
-                    self.follow_membership();
-                    self.outputs.push_back(Output::Greet(member.addr));
+                    self.process_membership_events();
+                    self.outputs.push_back(Output::GossipWith(member.addr));
                     if !is_member {
-                        self.tell_gone(member);
+                        self.send_gone_notice(member);
                     }
                 }
             }
             // The seed knows another process with this name. A node without peers yields, however young that process
             // is. If both have peers, they must learn of each other so that the older one yields.
-            Some(Outcome::Refused(Refusal::NameInUse { addr, incarnation })) => {
+            Some(ProbeOutcome::Refused(Refusal::NameInUse { addr, incarnation })) => {
                 if self.membership.members().next().is_none() {
-                    self.superseded(Member { node: self.me.node.clone(), incarnation, addr });
+                    self.handle_superseded(Member { node: self.me.node.clone(), incarnation, addr });
                 } else {
-                    self.outputs.push_back(Output::Greet(addr));
+                    self.outputs.push_back(Output::GossipWith(addr));
                 }
             }
-            Some(Outcome::Refused(_) | Outcome::Unreachable(_) | Outcome::Yourself | Outcome::Namesake) | None => {}
+            Some(
+                ProbeOutcome::Refused(_)
+                | ProbeOutcome::Unreachable(_)
+                | ProbeOutcome::OwnAddress
+                | ProbeOutcome::DuplicateName,
+            )
+            | None => {}
         }
     }
 
     /// How long a node that has reached no seed waits before it is alone. A node that is its own only seed waits just
     /// long enough for any live nodes to find it.
-    fn alone_after(&self) -> Duration {
-        let found = self.config.gossip_interval * FOUND_ROUNDS as u32;
-        if self.seeds.wanted() == 0 { self.config.join_timeout.min(found) } else { self.config.join_timeout }
+    fn alone_timeout(&self) -> Duration {
+        let found = self.config.gossip_interval * DISCOVERY_ROUNDS as u32;
+        if self.seeds.other_count() == 0 { self.config.join_timeout.min(found) } else { self.config.join_timeout }
     }
 
     /// Reports that this node continues alone. Nothing is logged if other nodes have found it, or if a seed was reached
     /// and has since gone. A node that is waiting for `fleet_size` nodes logs that instead.
-    fn tell_alone(&mut self) {
+    fn report_alone(&mut self) {
         self.seeds.may_be_alone = false;
-        let tried = self.seeds.tried();
-        if self.membership.members().next().is_none() && !self.seeds.was_reached && !self.lacks_nodes() {
+        let tried = self.seeds.failures();
+        if self.membership.members().next().is_none() && !self.seeds.was_reached && !self.is_below_expected_size() {
             self.log_alone(&tried);
         }
-        self.tell(ClusterEvent::Alone { tried });
+        self.emit(ClusterEvent::Alone { tried });
     }
 
     fn log_alone(&mut self, tried: &[(String, String)]) {
@@ -461,7 +488,7 @@ impl Core {
                 "no seeds are set: this node runs alone until another node uses it as a seed, and does so again after \
                  a restart, even if other nodes are running; set the same `seeds` on every node, including the first"
             );
-        } else if self.seeds.wanted() == 0 {
+        } else if self.seeds.other_count() == 0 {
             let list: Vec<&str> = self.seeds.all.iter().map(|seed| seed.name.as_str()).collect();
             if self.seeds.all.iter().any(Seed::is_range) {
                 info!(%node, "no other node is running at {}: this node is the first, and others will find it \
@@ -484,7 +511,7 @@ impl Core {
                 self.config.join_timeout, list.join("; ")
             );
             for seed in &mut self.seeds.all {
-                seed.is_reported_missing = seed.silent_since.is_some();
+                seed.is_reported_missing = seed.unreachable_since.is_some();
             }
         }
     }
@@ -498,10 +525,10 @@ impl Seed {
             host_port: host_port.to_owned(),
             spare_ports,
             outcome: None,
-            said: Vec::new(),
-            silent: 0,
+            addr_outcomes: Vec::new(),
+            pending_addrs: 0,
             last_members: Vec::new(),
-            silent_since: None,
+            unreachable_since: None,
             is_reported_missing: false,
         }
     }
@@ -510,38 +537,40 @@ impl Seed {
         self.spare_ports > 0
     }
 
-    fn note(&mut self, node: &NodeId, now: Duration, outcome: Outcome) {
+    fn record_outcome(&mut self, node: &NodeId, now: Duration, outcome: ProbeOutcome) {
         let seed = &self.name;
         match &outcome {
-            Outcome::Accepted(members) => {
+            ProbeOutcome::Accepted(members) => {
                 self.last_members.clone_from(members);
                 self.is_reported_missing = false;
-                if self.silent_since.take().is_some() {
+                if self.unreachable_since.take().is_some() {
                     info!(%node, addr = %seed, "seed {seed} is now responding");
                 }
             }
-            Outcome::Unreachable(why) => {
-                if self.silent_since.is_none() {
-                    self.silent_since = Some(now);
+            ProbeOutcome::Unreachable(why) => {
+                if self.unreachable_since.is_none() {
+                    self.unreachable_since = Some(now);
                     info!(%node, addr = %seed, "seed {seed} is not responding: {why}; this node keeps retrying");
                 }
             }
-            Outcome::Refused(_) | Outcome::Yourself | Outcome::Namesake => {
+            ProbeOutcome::Refused(_) | ProbeOutcome::OwnAddress | ProbeOutcome::DuplicateName => {
                 self.is_reported_missing = false;
-                self.silent_since = None;
+                self.unreachable_since = None;
             }
         }
         self.outcome = Some(outcome);
     }
 
     /// Warns about a seed that has been unreachable for too long to be merely starting.
-    fn tell_missing(&mut self, node: &NodeId, now: Duration, bound: Duration) {
-        let (Some(Outcome::Unreachable(why)), Some(since)) = (&self.outcome, self.silent_since) else { return };
-        if now >= since + bound && !std::mem::replace(&mut self.is_reported_missing, true) {
+    fn warn_if_unreachable(&mut self, node: &NodeId, now: Duration, timeout: Duration) {
+        let (Some(ProbeOutcome::Unreachable(why)), Some(since)) = (&self.outcome, self.unreachable_since) else {
+            return;
+        };
+        if now >= since + timeout && !std::mem::replace(&mut self.is_reported_missing, true) {
             let seed = &self.name;
             warn!(
                 %node, addr = %seed,
-                "seed {seed} has not been reached for {bound:?}: {why}; this node keeps retrying without further \
+                "seed {seed} has not been reached for {timeout:?}: {why}; this node keeps retrying without further \
                  warnings. Start the seed, correct `seeds`, or open its port for UDP and TCP"
             );
         }
@@ -549,7 +578,7 @@ impl Seed {
 }
 
 /// Whether a seed will refuse this node for as long as neither changes its settings.
-fn is_final(refusal: &Refusal) -> bool {
+fn is_permanent(refusal: &Refusal) -> bool {
     matches!(
         refusal,
         Refusal::OtherCluster { .. }
@@ -565,29 +594,29 @@ fn is_final(refusal: &Refusal) -> bool {
 /// node, because it cannot belong to another host.
 ///
 /// If this node has one port of a range, the other ports may be unused or belong to another cluster.
-fn best(outcomes: Vec<(SocketAddr, Outcome)>, is_range: bool) -> Outcome {
+fn combine_outcomes(outcomes: Vec<(SocketAddr, ProbeOutcome)>, is_range: bool) -> ProbeOutcome {
     let mut accepted = Vec::new();
     let mut rest = Vec::new();
     for (addr, outcome) in outcomes {
         match outcome {
-            Outcome::Accepted(members) => accepted.extend(members),
+            ProbeOutcome::Accepted(members) => accepted.extend(members),
             other => rest.push((addr, other)),
         }
     }
     if !accepted.is_empty() {
-        return Outcome::Accepted(accepted);
+        return ProbeOutcome::Accepted(accepted);
     }
-    let rank = |(addr, outcome): &(SocketAddr, Outcome)| match outcome {
-        Outcome::Accepted(_) => 0,
-        Outcome::Refused(Refusal::OtherCluster { .. }) if is_range => 4,
-        Outcome::Unreachable(_) if is_range => 5,
-        Outcome::Refused(_) => 1,
-        Outcome::Unreachable(_) if !addr.ip().is_loopback() => 2,
-        Outcome::Yourself => 3,
-        Outcome::Unreachable(_) | Outcome::Namesake => 4,
+    let rank = |(addr, outcome): &(SocketAddr, ProbeOutcome)| match outcome {
+        ProbeOutcome::Accepted(_) => 0,
+        ProbeOutcome::Refused(Refusal::OtherCluster { .. }) if is_range => 4,
+        ProbeOutcome::Unreachable(_) if is_range => 5,
+        ProbeOutcome::Refused(_) => 1,
+        ProbeOutcome::Unreachable(_) if !addr.ip().is_loopback() => 2,
+        ProbeOutcome::OwnAddress => 3,
+        ProbeOutcome::Unreachable(_) | ProbeOutcome::DuplicateName => 4,
     };
     let best = rest.into_iter().min_by_key(rank).map(|(_, outcome)| outcome);
-    best.unwrap_or_else(|| Outcome::Unreachable("the name resolves to no address".to_owned()))
+    best.unwrap_or_else(|| ProbeOutcome::Unreachable("the name resolves to no address".to_owned()))
 }
 
 #[cfg(test)]
@@ -608,9 +637,9 @@ mod tests {
         config.fleet_size = 2;
         let mut core = Core::new(Rc::new(config), Duration::ZERO, WallMs(0), 1);
         core.start();
-        core.handle_called(Duration::ZERO, core.last_call, Reached::Accepted(seed.clone(), PROTOCOL_MAX));
-        core.handle_gossip_begun();
-        assert!(core.handle_answered(Duration::ZERO, &core.me.clone(), &seed, PROTOCOL_MAX).is_some());
+        core.handle_dial_result(Duration::ZERO, core.last_dial, DialResult::Accepted(seed.clone(), PROTOCOL_MAX));
+        core.handle_gossip_started();
+        assert!(core.handle_accepted(Duration::ZERO, &core.me.clone(), &seed, PROTOCOL_MAX).is_some());
         for ms in (200..=3_400).step_by(200) {
             core.handle_round(Duration::from_millis(ms), WallMs(ms));
         }

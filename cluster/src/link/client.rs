@@ -31,7 +31,7 @@ pub enum Role {
 
 /// What a node replies to a client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Reception {
+pub enum ClientHelloReply {
     /// The client is accepted, and frames may follow.
     Accepted {
         /// The node.
@@ -86,7 +86,7 @@ pub fn decode_role(body: &[u8]) -> Result<Role, HandshakeError> {
 ///
 /// # Errors
 /// [`HandshakeError::Malformed`].
-pub fn decode_reception(body: &[u8]) -> Result<Reception, HandshakeError> {
+pub fn decode_reply(body: &[u8]) -> Result<ClientHelloReply, HandshakeError> {
     codec::decode(body).map_err(|error| HandshakeError::Malformed(error.to_string()))
 }
 
@@ -108,9 +108,9 @@ mod tests {
             (ClientRefusal::Unready, 2),
             (ClientRefusal::NeedsKey, 3),
         ] {
-            let body = &encode(&Reception::Refused(refusal.clone()))[PREFIX_BYTES..];
+            let body = &encode(&ClientHelloReply::Refused(refusal.clone()))[PREFIX_BYTES..];
             assert_eq!(body[1..3], [1, number]);
-            assert_eq!(decode_reception(body), Ok(Reception::Refused(refusal)));
+            assert_eq!(decode_reply(body), Ok(ClientHelloReply::Refused(refusal)));
         }
     }
 

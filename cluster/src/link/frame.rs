@@ -35,9 +35,9 @@ pub enum ControlFrame {
     /// The sender is alive.
     Heartbeat,
     /// The sender is leaving gracefully, and sends nothing after this.
-    Goodbye,
+    Leave,
     /// The sender acknowledges a leave.
-    GoodbyeConfirmed,
+    LeaveAck,
     /// A heartbeat that also requests the peer's time. It carries a number chosen by the sender. Requires
     /// [`PROTOCOL_WITH_PINGS`](super::handshake::PROTOCOL_WITH_PINGS) or later.
     Ping(u64),
@@ -61,8 +61,8 @@ impl ControlFrame {
     pub fn payload(&self) -> Bytes {
         match self {
             Self::Heartbeat => Bytes::from_static(&[1]),
-            Self::Goodbye => Bytes::from_static(&[2]),
-            Self::GoodbyeConfirmed => Bytes::from_static(&[3]),
+            Self::Leave => Bytes::from_static(&[2]),
+            Self::LeaveAck => Bytes::from_static(&[3]),
             Self::Ping(number) => [&[4], &number.to_le_bytes()[..]].concat().into(),
             Self::Gossip(message) => [&[6], &message[..]].concat().into(),
             Self::Pong { ping, wall, correction: None } => {
@@ -83,30 +83,30 @@ impl ControlFrame {
     pub fn parse(payload: &[u8]) -> Result<Self, FrameError> {
         match payload {
             [1] => Ok(Self::Heartbeat),
-            [2] => Ok(Self::Goodbye),
-            [3] => Ok(Self::GoodbyeConfirmed),
+            [2] => Ok(Self::Leave),
+            [3] => Ok(Self::LeaveAck),
             [4, number @ ..] if let Ok(number) = number.try_into() => Ok(Self::Ping(u64::from_le_bytes(number))),
-            [5, numbers @ ..] if let Some((ping, wall)) = two(numbers) => {
+            [5, numbers @ ..] if let Some((ping, wall)) = parse_u64_pair(numbers) => {
                 Ok(Self::Pong { ping, wall: WallMs(wall), correction: None })
             }
             [6, message @ ..] => Ok(Self::Gossip(Bytes::copy_from_slice(message))),
-            [7, fields @ ..] if let Some(pong) = pong_with_correction(fields) => Ok(pong),
+            [7, fields @ ..] if let Some(pong) = parse_corrected_pong(fields) => Ok(pong),
             other => Err(FrameError::UnknownControl { first_byte: other.first().copied(), bytes: other.len() }),
         }
     }
 }
 
-fn pong_with_correction(fields: &[u8]) -> Option<ControlFrame> {
+fn parse_corrected_pong(fields: &[u8]) -> Option<ControlFrame> {
     let (status, numbers) = fields.split_first()?;
-    let known = [ClockStatus::Unchecked, ClockStatus::Assumed, ClockStatus::Compared];
+    let known = [ClockStatus::Unchecked, ClockStatus::Trusted, ClockStatus::Compared];
     let status = known.into_iter().find(|known| *known as u8 == *status)?;
     let (by_ms, numbers) = numbers.split_first_chunk()?;
-    let (ping, wall) = two(numbers)?;
+    let (ping, wall) = parse_u64_pair(numbers)?;
     let correction = Some(Correction { by_ms: i64::from_le_bytes(*by_ms), status });
     Some(ControlFrame::Pong { ping, wall: WallMs(wall), correction })
 }
 
-fn two(numbers: &[u8]) -> Option<(u64, u64)> {
+fn parse_u64_pair(numbers: &[u8]) -> Option<(u64, u64)> {
     let (one, other) = numbers.split_first_chunk()?;
     Some((u64::from_le_bytes(*one), u64::from_le_bytes(other.try_into().ok()?)))
 }
@@ -159,11 +159,11 @@ impl FrameDecoder {
     pub fn next_frame(&mut self) -> Result<Option<(Class, Bytes)>, FrameError> {
         match &self.failed {
             Some(error) => Err(error.clone()),
-            None => self.cut().inspect_err(|error| self.failed = Some(error.clone())),
+            None => self.split_frame().inspect_err(|error| self.failed = Some(error.clone())),
         }
     }
 
-    fn cut(&mut self) -> Result<Option<(Class, Bytes)>, FrameError> {
+    fn split_frame(&mut self) -> Result<Option<(Class, Bytes)>, FrameError> {
         let Some((length, rest)) = self.buffer.split_first_chunk::<LENGTH_BYTES>() else {
             return Ok(None);
         };
@@ -296,7 +296,7 @@ mod tests {
 
     #[test]
     fn control_frames_round_trip() {
-        for frame in [ControlFrame::Heartbeat, ControlFrame::Goodbye, ControlFrame::GoodbyeConfirmed] {
+        for frame in [ControlFrame::Heartbeat, ControlFrame::Leave, ControlFrame::LeaveAck] {
             assert_eq!(ControlFrame::parse(&frame.payload()), Ok(frame));
         }
     }

@@ -1,8 +1,8 @@
 //! The link handshake: its two messages, and the decision to accept or refuse a node.
 //!
-//! The dialer sends a [`Hello`], and the acceptor replies with an [`Answer`]. Both begin with a magic number, the range
+//! The dialer sends a [`Hello`], and the acceptor replies with an [`HelloReply`]. Both begin with a magic number, the range
 //! of protocol versions and a length. No later version may change this prefix, only the body after it. The decision is
-//! pure: [`judge`] compares the hello with this node's state. Invariants: a node never accepts a node of another
+//! pure: [`check_hello`] compares the hello with this node's state. Invariants: a node never accepts a node of another
 //! cluster, a second process joining under the name of a live node, or an incarnation that it considers Gone; and every
 //! refusal gives the operator its reason.
 
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec;
 use crate::config::ClusterConfig;
 use crate::id::{Incarnation, NodeId};
-use crate::limits::{MAX_ALIKE, MAX_CLUSTER_NAME_BYTES, MAX_HANDSHAKE_BYTES, MAX_INCARNATIONS};
+use crate::limits::{MAX_CLUSTER_NAME_BYTES, MAX_HANDSHAKE_BYTES, MAX_INCARNATIONS, MAX_SHARED_SETTINGS};
 use crate::member::Member;
 
 /// The oldest link protocol version that this build supports. Clients have their own
@@ -64,7 +64,7 @@ pub enum Intent {
     /// Establishes a link.
     Link,
     /// Only notifies the acceptor that the dialer no longer accepts its incarnation.
-    Notice,
+    GoneNotice,
 }
 
 /// The dialer's handshake message.
@@ -73,7 +73,7 @@ pub struct Hello {
     /// The dialer's cluster.
     pub cluster: String,
     /// The dialer's settings that must be equal on all nodes.
-    pub alike: BTreeMap<String, String>,
+    pub shared_settings: BTreeMap<String, String>,
     /// The dialer.
     pub member: Member,
     /// The purpose of the connection.
@@ -81,22 +81,22 @@ pub struct Hello {
     /// The node that the dialer expects to reach, if known.
     pub expected: Option<NodeId>,
     /// Set if the dialer no longer accepts the acceptor's incarnation.
-    pub notice: Option<Notice>,
+    pub notice: Option<GoneNotice>,
 }
 
 /// A notice that the sender no longer accepts an incarnation, because it is Gone or a higher one of the same node was
 /// seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Notice {
+pub struct GoneNotice {
     /// The incarnation.
     pub incarnation: Incarnation,
     /// The highest known incarnation of that node. Its next incarnation must be higher.
     pub highest: Incarnation,
 }
 
-impl Notice {
+impl GoneNotice {
     /// Creates a notice for `member`. `highest` is the highest known incarnation of its node.
-    pub fn to(member: &Member, highest: Option<Incarnation>) -> Self {
+    pub fn new(member: &Member, highest: Option<Incarnation>) -> Self {
         let incarnation = member.incarnation;
         Self { incarnation, highest: highest.map_or(incarnation, |highest| highest.max(incarnation)) }
     }
@@ -104,7 +104,7 @@ impl Notice {
 
 /// The acceptor's handshake message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Answer {
+pub enum HelloReply {
     /// The dialer is accepted.
     Accepted {
         /// The acceptor.
@@ -212,15 +212,15 @@ pub enum Refusal {
 
 /// What the acceptor knows about the dialer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Knowledge {
+pub struct DialerInfo {
     /// The highest incarnation of the dialer's name that this node remembers.
     pub highest: Option<Incarnation>,
     /// Whether the dialer's incarnation is fenced as Gone.
     pub is_gone: bool,
     /// Another incarnation with the dialer's name, at another address, that is believed to be alive.
-    pub live_namesake: Option<Member>,
+    pub live_duplicate: Option<Member>,
     /// Whether the dialer may be added: its name is that of a member, or the cluster is not full.
-    pub has_room: bool,
+    pub has_capacity: bool,
     /// Whether this node accepts links.
     pub is_ready: bool,
 }
@@ -229,25 +229,25 @@ pub struct Knowledge {
 ///
 /// # Errors
 /// The [`Refusal`] to answer with.
-pub fn judge(me: &Member, config: &ClusterConfig, hello: &Hello, known: &Knowledge) -> Result<(), Refusal> {
+pub fn check_hello(me: &Member, config: &ClusterConfig, hello: &Hello, known: &DialerInfo) -> Result<(), Refusal> {
     let dialer = &hello.member;
     if hello.cluster != config.cluster {
         return Err(Refusal::OtherCluster { theirs: config.cluster.clone(), ours: hello.cluster.clone() });
     }
-    judge_settings(&config.alike, &hello.alike)?;
+    check_settings(&config.alike, &hello.shared_settings)?;
     if let Some(expected) = &hello.expected
         && *expected != me.node
     {
         return Err(Refusal::NotYou { actual: me.node.clone() });
     }
     if dialer.node == me.node {
-        return Err(judge_namesake(me, dialer));
+        return Err(refuse_own_name(me, dialer));
     }
-    if let Some(namesake) = &known.live_namesake {
+    if let Some(duplicate) = &known.live_duplicate {
         // Once both have joined, gossip notifies the older one that it was superseded. Refusing the newer one's links
         // would leave both partly connected, so only its attempt to join is refused.
-        if hello.intent == Intent::Join || namesake.incarnation > dialer.incarnation {
-            return Err(Refusal::NameInUse { addr: namesake.addr, incarnation: namesake.incarnation });
+        if hello.intent == Intent::Join || duplicate.incarnation > dialer.incarnation {
+            return Err(Refusal::NameInUse { addr: duplicate.addr, incarnation: duplicate.incarnation });
         }
     }
     match known.highest {
@@ -259,7 +259,7 @@ pub fn judge(me: &Member, config: &ClusterConfig, hello: &Hello, known: &Knowled
     if known.is_gone {
         return Err(Refusal::Gone);
     }
-    if !known.has_room {
+    if !known.has_capacity {
         return Err(Refusal::ClusterFull);
     }
     if hello.intent == Intent::Link && !known.is_ready {
@@ -268,9 +268,10 @@ pub fn judge(me: &Member, config: &ClusterConfig, hello: &Hello, known: &Knowled
     Ok(())
 }
 
-fn judge_settings(theirs: &BTreeMap<String, String>, ours: &BTreeMap<String, String>) -> Result<(), Refusal> {
-    let value =
-        |of: &BTreeMap<String, String>, setting| of.get(setting).map_or("not known there", String::as_str).to_owned();
+fn check_settings(theirs: &BTreeMap<String, String>, ours: &BTreeMap<String, String>) -> Result<(), Refusal> {
+    let value = |settings: &BTreeMap<String, String>, setting| {
+        settings.get(setting).map_or("not known there", String::as_str).to_owned()
+    };
     match theirs.keys().chain(ours.keys()).find(|setting| theirs.get(*setting) != ours.get(*setting)) {
         Some(setting) => Err(Refusal::OtherSetting {
             setting: setting.clone(),
@@ -281,7 +282,7 @@ fn judge_settings(theirs: &BTreeMap<String, String>, ours: &BTreeMap<String, Str
     }
 }
 
-fn judge_namesake(me: &Member, dialer: &Member) -> Refusal {
+fn refuse_own_name(me: &Member, dialer: &Member) -> Refusal {
     if me == dialer {
         return Refusal::Yourself;
     }
@@ -314,11 +315,11 @@ pub fn frame(versions: Versions, body: &[u8]) -> Vec<u8> {
 /// Reads the prefix of a handshake message: the sender's versions and the length of the body.
 ///
 /// # Errors
-/// [`HandshakeError::NotOurs`] or [`HandshakeError::TooLong`].
+/// [`HandshakeError::BadMagic`] or [`HandshakeError::TooLong`].
 pub fn decode_prefix(prefix: &[u8; PREFIX_BYTES]) -> Result<(Versions, usize), HandshakeError> {
     let [m0, m1, m2, m3, m4, m5, m6, m7, min0, min1, max0, max1, len0, len1] = *prefix;
     if [m0, m1, m2, m3, m4, m5, m6, m7] != MAGIC {
-        return Err(HandshakeError::NotOurs);
+        return Err(HandshakeError::BadMagic);
     }
     let versions = Versions { min: u16::from_le_bytes([min0, min1]), max: u16::from_le_bytes([max0, max1]) };
     let length = usize::from(u16::from_le_bytes([len0, len1]));
@@ -337,7 +338,7 @@ pub fn decode_hello(body: &[u8]) -> Result<Hello, HandshakeError> {
     if hello.cluster.is_empty() || hello.cluster.len() > MAX_CLUSTER_NAME_BYTES {
         return Err(HandshakeError::Malformed("the cluster name has an invalid length".to_owned()));
     }
-    if hello.alike.len() > MAX_ALIKE {
+    if hello.shared_settings.len() > MAX_SHARED_SETTINGS {
         return Err(HandshakeError::Malformed("it has too many settings".to_owned()));
     }
     if hello.member.addr.port() == 0 || hello.member.addr.ip().is_unspecified() {
@@ -353,7 +354,7 @@ pub fn decode_hello(body: &[u8]) -> Result<Hello, HandshakeError> {
 ///
 /// # Errors
 /// [`HandshakeError::Malformed`].
-pub fn decode_answer(body: &[u8]) -> Result<Answer, HandshakeError> {
+pub fn decode_reply(body: &[u8]) -> Result<HelloReply, HandshakeError> {
     codec::decode(body).map_err(|error| HandshakeError::Malformed(error.to_string()))
 }
 
@@ -363,7 +364,7 @@ pub fn decode_answer(body: &[u8]) -> Result<Answer, HandshakeError> {
 pub enum HandshakeError {
     /// Another protocol, or a port scanner.
     #[error("the other side does not speak headcount's link protocol")]
-    NotOurs,
+    BadMagic,
     /// A body over the limit.
     #[error("the other side announced a handshake of {bytes} bytes, and at most {MAX_HANDSHAKE_BYTES} are allowed")]
     TooLong {
@@ -380,7 +381,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::limits::MAX_ALIKE_BYTES;
+    use crate::limits::MAX_SHARED_SETTING_BYTES;
 
     fn member(node: &str, incarnation: u64, port: u16) -> Member {
         Member {
@@ -391,28 +392,28 @@ mod tests {
     }
 
     fn hello(member: Member, intent: Intent) -> Hello {
-        let alike = BTreeMap::from([("rhythm".into(), "slow".into())]);
-        Hello { cluster: "demo".into(), alike, member, intent, expected: None, notice: None }
+        let shared_settings = BTreeMap::from([("rhythm".into(), "slow".into())]);
+        Hello { cluster: "demo".into(), shared_settings, member, intent, expected: None, notice: None }
     }
 
-    fn nothing_known() -> Knowledge {
-        Knowledge { highest: None, is_gone: false, live_namesake: None, has_room: true, is_ready: true }
+    fn nothing_known() -> DialerInfo {
+        DialerInfo { highest: None, is_gone: false, live_duplicate: None, has_capacity: true, is_ready: true }
     }
 
-    fn verdict(hello: &Hello, change: impl FnOnce(&mut Knowledge)) -> Result<(), Refusal> {
+    fn decide(hello: &Hello, change: impl FnOnce(&mut DialerInfo)) -> Result<(), Refusal> {
         let mut known = nothing_known();
         change(&mut known);
         let me = member("me", 5, 1);
         let mut config = ClusterConfig::new(me.node.clone(), me.addr);
         config.cluster = "demo".into();
         config.alike.insert("rhythm".into(), "slow".into());
-        judge(&me, &config, hello, &known)
+        check_hello(&me, &config, hello, &known)
     }
 
     #[test]
     fn a_new_node_of_the_same_cluster_is_accepted() {
-        assert_eq!(verdict(&hello(member("b", 1, 2), Intent::Join), |_| ()), Ok(()));
-        assert_eq!(verdict(&hello(member("b", 1, 2), Intent::Link), |_| ()), Ok(()));
+        assert_eq!(decide(&hello(member("b", 1, 2), Intent::Join), |_| ()), Ok(()));
+        assert_eq!(decide(&hello(member("b", 1, 2), Intent::Link), |_| ()), Ok(()));
     }
 
     #[test]
@@ -420,7 +421,7 @@ mod tests {
         let mut other = hello(member("me", 9, 2), Intent::Join);
         other.cluster = "prod".into();
         assert_eq!(
-            verdict(&other, |known| known.is_gone = true),
+            decide(&other, |known| known.is_gone = true),
             Err(Refusal::OtherCluster { theirs: "demo".into(), ours: "prod".into() })
         );
     }
@@ -428,42 +429,42 @@ mod tests {
     #[test]
     fn a_setting_that_differs_is_named_with_both_values() {
         let mut other = hello(member("b", 9, 2), Intent::Join);
-        other.alike.insert("rhythm".into(), "fast".into());
+        other.shared_settings.insert("rhythm".into(), "fast".into());
         let refused = |ours: &str| {
             let (setting, theirs) = ("rhythm".into(), "slow".into());
             Err(Refusal::OtherSetting { setting, theirs, ours: ours.into() })
         };
-        assert_eq!(verdict(&other, |_| ()), refused("fast"));
-        other.alike.clear();
-        assert_eq!(verdict(&other, |_| ()), refused("not known there"));
+        assert_eq!(decide(&other, |_| ()), refused("fast"));
+        other.shared_settings.clear();
+        assert_eq!(decide(&other, |_| ()), refused("not known there"));
     }
 
     #[test]
     fn a_self_dial_and_a_dialer_with_the_acceptors_name_get_different_refusals() {
-        assert_eq!(verdict(&hello(member("me", 5, 1), Intent::Join), |_| ()), Err(Refusal::Yourself));
-        assert!(matches!(verdict(&hello(member("me", 6, 2), Intent::Join), |_| ()), Err(Refusal::NameInUse { .. })));
+        assert_eq!(decide(&hello(member("me", 5, 1), Intent::Join), |_| ()), Err(Refusal::Yourself));
+        assert!(matches!(decide(&hello(member("me", 6, 2), Intent::Join), |_| ()), Err(Refusal::NameInUse { .. })));
     }
 
     #[test]
     fn a_live_duplicate_blocks_joining_but_not_the_links_of_a_newer_incarnation() {
         let older = member("b", 3, 7);
-        let namesake = |known: &mut Knowledge| {
-            known.live_namesake = Some(older.clone());
+        let duplicate = |known: &mut DialerInfo| {
+            known.live_duplicate = Some(older.clone());
             known.highest = Some(older.incarnation);
         };
         let refused = Err(Refusal::NameInUse { addr: older.addr, incarnation: older.incarnation });
-        assert_eq!(verdict(&hello(member("b", 4, 8), Intent::Join), namesake), refused);
-        assert_eq!(verdict(&hello(member("b", 4, 8), Intent::Link), namesake), Ok(()));
-        assert_eq!(verdict(&hello(member("b", 2, 8), Intent::Link), namesake), refused);
+        assert_eq!(decide(&hello(member("b", 4, 8), Intent::Join), duplicate), refused);
+        assert_eq!(decide(&hello(member("b", 4, 8), Intent::Link), duplicate), Ok(()));
+        assert_eq!(decide(&hello(member("b", 2, 8), Intent::Link), duplicate), refused);
     }
 
     #[test]
     fn an_incarnation_below_a_known_one_is_stale_and_a_fenced_one_is_gone() {
-        let stale = verdict(&hello(member("b", 3, 7), Intent::Link), |known| {
+        let stale = decide(&hello(member("b", 3, 7), Intent::Link), |known| {
             known.highest = Some(Incarnation(4));
         });
         assert_eq!(stale, Err(Refusal::StaleIncarnation { known: Incarnation(4) }));
-        let gone = verdict(&hello(member("b", 3, 7), Intent::Join), |known| {
+        let gone = decide(&hello(member("b", 3, 7), Intent::Join), |known| {
             known.highest = Some(Incarnation(3));
             known.is_gone = true;
         });
@@ -472,15 +473,15 @@ mod tests {
 
     #[test]
     fn a_full_cluster_refuses_new_nodes() {
-        let stranger = hello(member("b", 3, 7), Intent::Join);
-        assert_eq!(verdict(&stranger, |known| known.has_room = false), Err(Refusal::ClusterFull));
+        let newcomer = hello(member("b", 3, 7), Intent::Join);
+        assert_eq!(decide(&newcomer, |known| known.has_capacity = false), Err(Refusal::ClusterFull));
     }
 
     #[test]
     fn an_acceptor_that_is_not_the_expected_node_refuses() {
         let mut dialled = hello(member("b", 3, 7), Intent::Link);
         dialled.expected = Some(NodeId::new("c").unwrap());
-        assert!(matches!(verdict(&dialled, |_| ()), Err(Refusal::NotYou { .. })));
+        assert!(matches!(decide(&dialled, |_| ()), Err(Refusal::NotYou { .. })));
     }
 
     #[test]
@@ -496,11 +497,13 @@ mod tests {
     fn the_largest_hello_round_trips_and_stays_under_the_limit() {
         let longest = Hello {
             cluster: "x".repeat(MAX_CLUSTER_NAME_BYTES),
-            alike: (0..MAX_ALIKE).map(|n| (format!("{n:032}"), "v".repeat(MAX_ALIKE_BYTES))).collect(),
+            shared_settings: (0..MAX_SHARED_SETTINGS)
+                .map(|n| (format!("{n:032}"), "v".repeat(MAX_SHARED_SETTING_BYTES)))
+                .collect(),
             member: member(&"n".repeat(32), u64::MAX, 65_535),
             intent: Intent::Link,
             expected: Some(NodeId::new("m".repeat(32)).unwrap()),
-            notice: Some(Notice { incarnation: Incarnation(u64::MAX), highest: Incarnation(u64::MAX) }),
+            notice: Some(GoneNotice { incarnation: Incarnation(u64::MAX), highest: Incarnation(u64::MAX) }),
         };
         let bytes = encode(&longest);
         assert!(bytes.len() < MAX_HANDSHAKE_BYTES / 2);
@@ -513,7 +516,7 @@ mod tests {
     fn other_protocols_are_detected_from_their_first_bytes() {
         for garbage in [&b"GET / HTTP/1.1\r\n"[..], &b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03\0\0\0\0"[..]] {
             let prefix = garbage.first_chunk::<PREFIX_BYTES>().unwrap();
-            assert_eq!(decode_prefix(prefix), Err(HandshakeError::NotOurs));
+            assert_eq!(decode_prefix(prefix), Err(HandshakeError::BadMagic));
         }
     }
 
@@ -534,7 +537,7 @@ mod tests {
                 *version = codec::CODEC_VERSION;
             }
             let _ = decode_hello(&body);
-            let _ = decode_answer(&body);
+            let _ = decode_reply(&body);
         }
 
         #[test]

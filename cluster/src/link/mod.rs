@@ -3,12 +3,12 @@
 //! A [`Link`] only queues frames; the session that owns the socket drains the queue. It is cheap to clone and confined
 //! to one thread. Order is preserved within a class. Invariant: a stopped link accepts and delivers nothing, so a stale
 //! handle cannot send to the wrong incarnation. The decision logic is pure: [`frame`], [`handshake`], [`client`],
-//! [`outbox`]. Other threads write to an idle link through its [`Line`].
+//! [`outbox`]. Other threads write to an idle link through its [`DirectWriter`].
 
 pub mod client;
+pub mod direct_write;
 pub mod frame;
 pub mod handshake;
-pub mod line;
 pub mod outbox;
 
 use std::cell::{Cell, RefCell};
@@ -21,28 +21,28 @@ use bytes::Bytes;
 use tokio::sync::Notify;
 
 use crate::config::ClusterConfig;
-use crate::member::Member;
-pub use frame::Class;
 use crate::knobs::Knob;
-use line::Line;
-use outbox::{Outbox, PushRefused};
+use crate::member::Member;
+use direct_write::DirectWriter;
+pub use frame::Class;
+use outbox::{Outbox, PushError};
 
 /// A handle for sending to one peer. Clones refer to the same link.
 #[derive(Clone)]
 pub struct Link {
-    shared: Rc<Shared>,
+    inner: Rc<LinkInner>,
 }
 
-struct Shared {
+struct LinkInner {
     number: u64,
     peer: Member,
     version: u16,
     outbox: RefCell<Outbox>,
-    line: Arc<Line>,
+    direct_writer: Arc<DirectWriter>,
     stop_reason: RefCell<Option<String>>,
     stopped: Notify,
-    goodbye_confirmed: Cell<bool>,
-    last_heard: Cell<Duration>,
+    is_leave_acked: Cell<bool>,
+    last_received: Cell<Duration>,
     last_sent: Cell<Duration>,
     max_payload_bytes: usize,
 }
@@ -50,7 +50,7 @@ struct Shared {
 impl Link {
     pub(crate) fn new(number: u64, peer: Member, version: u16, config: &ClusterConfig, now: Duration) -> Self {
         Self {
-            shared: Rc::new(Shared {
+            inner: Rc::new(LinkInner {
                 number,
                 peer,
                 version,
@@ -59,11 +59,11 @@ impl Link {
                     Knob::StreamQueueBytes.cap(config.outbox_stream_bytes),
                     Knob::BulkQueueBytes.cap(config.outbox_bulk_bytes),
                 )),
-                line: Arc::default(),
+                direct_writer: Arc::default(),
                 stop_reason: RefCell::new(None),
                 stopped: Notify::new(),
-                goodbye_confirmed: Cell::new(false),
-                last_heard: Cell::new(now),
+                is_leave_acked: Cell::new(false),
+                last_received: Cell::new(now),
                 last_sent: Cell::new(now),
                 max_payload_bytes: config.max_frame_bytes - frame::CLASS_BYTES,
             }),
@@ -73,39 +73,39 @@ impl Link {
     /// Queues a frame on the `Stream` or `Bulk` class. It never blocks, and never splits or copies the payload.
     ///
     /// # Errors
-    /// [`LinkFull`] returns the payload; nothing was queued. After [`LinkFull::Full`], a
+    /// [`LinkSendError`] returns the payload; nothing was queued. After [`LinkSendError::Full`], a
     /// [`ClusterEvent::LinkWritable`](crate::ClusterEvent::LinkWritable) signals when to retry.
-    pub fn try_send(&self, class: Class, payload: Bytes) -> Result<(), LinkFull> {
+    pub fn try_send(&self, class: Class, payload: Bytes) -> Result<(), LinkSendError> {
         if class == Class::Control {
-            return Err(LinkFull::Reserved(payload));
+            return Err(LinkSendError::Reserved(payload));
         }
-        if payload.len() > self.shared.max_payload_bytes {
-            return Err(LinkFull::TooLong { max_bytes: self.shared.max_payload_bytes, payload });
+        if payload.len() > self.inner.max_payload_bytes {
+            return Err(LinkSendError::TooLong { max_bytes: self.inner.max_payload_bytes, payload });
         }
-        let pushed = self.shared.outbox.borrow_mut().push(class, payload);
+        let pushed = self.inner.outbox.borrow_mut().push(class, payload);
         match pushed {
             Ok(()) => {
-                self.shared.line.changed.notify_one();
+                self.inner.direct_writer.changed.notify_one();
                 Ok(())
             }
-            Err((PushRefused::Full, payload)) => Err(LinkFull::Full(payload)),
-            Err((PushRefused::Closed, payload)) => Err(LinkFull::Closed(payload)),
+            Err((PushError::Full, payload)) => Err(LinkSendError::Full(payload)),
+            Err((PushError::Closed, payload)) => Err(LinkSendError::Closed(payload)),
         }
     }
 
     /// Returns the handle through which other threads write directly while the outbox is empty.
-    pub fn line(&self) -> &Arc<Line> {
-        &self.shared.line
+    pub fn direct_writer(&self) -> &Arc<DirectWriter> {
+        &self.inner.direct_writer
     }
 
     /// Disables direct writes until everything that this task queues before its next yield has been written.
-    pub fn shut_line(&self) {
-        self.shared.line.shut();
+    pub fn disable_direct_writes(&self) {
+        self.inner.direct_writer.disable();
     }
 
     /// Returns the bytes queued in a class, including frame headers.
     pub fn queued_bytes(&self, class: Class) -> usize {
-        self.shared.outbox.borrow().queued_bytes(class)
+        self.inner.outbox.borrow().queued_bytes(class)
     }
 
     /// Closes the link, for example because the peer sent a message that the layer above cannot decode. A
@@ -117,79 +117,79 @@ impl Link {
 
     /// Whether a class can accept another frame. If not, a
     /// [`ClusterEvent::LinkWritable`](crate::ClusterEvent::LinkWritable) signals when to check again.
-    pub fn has_room(&self, class: Class) -> bool {
-        self.shared.outbox.borrow_mut().has_room(class)
+    pub fn has_capacity(&self, class: Class) -> bool {
+        self.inner.outbox.borrow_mut().has_capacity(class)
     }
 
     /// Whether the stream queue is below its low watermark, so that a low-priority frame may be queued. If not, a
     /// [`ClusterEvent::LinkWritable`](crate::ClusterEvent::LinkWritable) signals when to check again.
-    pub fn is_calm(&self) -> bool {
-        self.shared.outbox.borrow_mut().is_calm()
+    pub fn is_below_low_watermark(&self) -> bool {
+        self.inner.outbox.borrow_mut().is_below_low_watermark()
     }
 
     /// Whether the link was stopped. A stopped link accepts and delivers nothing.
     pub fn is_closed(&self) -> bool {
-        self.shared.stop_reason.borrow().is_some()
+        self.inner.stop_reason.borrow().is_some()
     }
 
     /// The peer at the other end.
     pub fn peer(&self) -> &Member {
-        &self.shared.peer
+        &self.inner.peer
     }
 
     /// The negotiated link protocol version.
     pub fn version(&self) -> u16 {
-        self.shared.version
+        self.inner.version
     }
 
     /// The link's number, which this node never reuses.
     pub fn number(&self) -> u64 {
-        self.shared.number
+        self.inner.number
     }
 
     /// The outbox, for the session that drains it.
     pub fn outbox_mut(&self) -> std::cell::RefMut<'_, Outbox> {
-        self.shared.outbox.borrow_mut()
+        self.inner.outbox.borrow_mut()
     }
 
     /// Records that data was received.
-    pub fn heard(&self, now: Duration) {
-        self.shared.last_heard.set(now);
-        self.shared.line.heard();
+    pub fn record_received(&self, now: Duration) {
+        self.inner.last_received.set(now);
+        self.inner.direct_writer.record_received();
     }
 
     /// When data was last received.
-    pub fn last_heard(&self) -> Duration {
-        self.shared.last_heard.get()
+    pub fn last_received(&self) -> Duration {
+        self.inner.last_received.get()
     }
 
     /// Records that data was sent.
-    pub fn sent(&self, now: Duration) {
-        self.shared.last_sent.set(now);
+    pub fn record_sent(&self, now: Duration) {
+        self.inner.last_sent.set(now);
     }
 
     /// When data was last sent.
     pub fn last_sent(&self) -> Duration {
-        self.shared.last_sent.get()
+        self.inner.last_sent.get()
     }
 
     pub(crate) fn wake_sender(&self) {
-        self.shared.line.changed.notify_one();
+        self.inner.direct_writer.changed.notify_one();
     }
 
     /// Stops the link: nothing more is sent or delivered. Only the first reason is kept.
     pub(crate) fn stop(&self, reason: impl Into<String>) {
-        self.shut_line();
-        self.shared.outbox.borrow_mut().close();
-        self.shared.stop_reason.borrow_mut().get_or_insert_with(|| reason.into());
-        self.shared.stopped.notify_waiters();
+        self.disable_direct_writes();
+        self.inner.outbox.borrow_mut().close();
+        self.inner.stop_reason.borrow_mut().get_or_insert_with(|| reason.into());
+        self.inner.stopped.notify_waiters();
     }
 
     /// Resolves, with the reason, once the link was stopped.
     pub(crate) async fn stopped(&self) -> String {
         loop {
-            let notified = self.shared.stopped.notified();
-            if let Some(reason) = self.shared.stop_reason.borrow().clone() {
+            let notified = self.inner.stopped.notified();
+            if let Some(reason) = self.inner.stop_reason.borrow().clone() {
                 return reason;
             }
             notified.await;
@@ -197,21 +197,21 @@ impl Link {
     }
 
     /// Records that the peer has acknowledged this node's leave frame, or has sent its own.
-    pub fn confirm_goodbye(&self) {
-        self.shared.goodbye_confirmed.set(true);
+    pub fn mark_leave_acked(&self) {
+        self.inner.is_leave_acked.set(true);
     }
 
     /// Whether the peer has acknowledged this node's leave frame, or has sent its own.
-    pub fn goodbye_confirmed(&self) -> bool {
-        self.shared.goodbye_confirmed.get()
+    pub fn is_leave_acked(&self) -> bool {
+        self.inner.is_leave_acked.get()
     }
 }
 
 impl fmt::Debug for Link {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Link")
-            .field("peer", &self.shared.peer)
-            .field("outbox", &self.shared.outbox.borrow())
+            .field("peer", &self.inner.peer)
+            .field("outbox", &self.inner.outbox.borrow())
             .field("closed", &self.is_closed())
             .finish_non_exhaustive()
     }
@@ -220,7 +220,7 @@ impl fmt::Debug for Link {
 /// Why a frame was not queued. Each variant returns the payload.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
-pub enum LinkFull {
+pub enum LinkSendError {
     /// The class's queue is full; a `LinkWritable` event follows.
     #[error("the outbox of the link is full")]
     Full(Bytes),
@@ -240,7 +240,7 @@ pub enum LinkFull {
     Reserved(Bytes),
 }
 
-impl LinkFull {
+impl LinkSendError {
     /// The payload that was not queued.
     pub fn into_payload(self) -> Bytes {
         match self {

@@ -7,7 +7,7 @@
 //! everything that was queued before it.
 //!
 //! A queue of a few megabytes keeps a fast link busy, but on a slow link it delays every later frame. Low-priority
-//! frames are therefore queued only while the stream is [below its low watermark](Outbox::is_calm).
+//! frames are therefore queued only while the stream is [below its low watermark](Outbox::is_below_low_watermark).
 
 use std::collections::VecDeque;
 
@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 use super::frame::{Class, ControlFrame, HEADER_BYTES};
 use crate::knobs::Knob;
-use crate::limits::CALM_BYTES;
+use crate::limits::LOW_WATERMARK_BYTES;
 
 /// The number of stream bytes after which a queued bulk frame is sent.
 const STREAM_TURN_BYTES: usize = 1 << 20;
@@ -23,12 +23,12 @@ const STREAM_TURN_BYTES: usize = 1 << 20;
 /// The frames queued for one peer.
 #[derive(Debug)]
 pub struct Outbox {
-    control: Queue,
-    stream: Queue,
-    bulk: Queue,
+    control: FrameQueue,
+    stream: FrameQueue,
+    bulk: FrameQueue,
     stream_turn_bytes: usize,
     /// Whether a sender is waiting for the stream queue to drain below its low watermark.
-    awaits_calm: bool,
+    awaits_low_watermark: bool,
     state: OutboxState,
 }
 
@@ -36,7 +36,7 @@ pub struct Outbox {
 enum OutboxState {
     Open,
     /// Accepts only control frames. The leave frame is sent after all queued frames.
-    SayingGoodbye,
+    Leaving,
     /// Accepts no frames. The queued frames are sent, and then the connection ends.
     Finishing,
     /// Accepts and yields no frames.
@@ -47,11 +47,11 @@ impl Outbox {
     /// Creates an empty outbox with a capacity in bytes for each class.
     pub fn new(control_bytes: usize, stream_bytes: usize, bulk_bytes: usize) -> Self {
         Self {
-            control: Queue::new(control_bytes),
-            stream: Queue::new(stream_bytes),
-            bulk: Queue::new(bulk_bytes),
+            control: FrameQueue::new(control_bytes),
+            stream: FrameQueue::new(stream_bytes),
+            bulk: FrameQueue::new(bulk_bytes),
             stream_turn_bytes: 0,
-            awaits_calm: false,
+            awaits_low_watermark: false,
             state: OutboxState::Open,
         }
     }
@@ -59,17 +59,17 @@ impl Outbox {
     /// Queues a frame.
     ///
     /// # Errors
-    /// [`PushRefused`] with the payload; nothing was queued.
-    pub fn push(&mut self, class: Class, payload: Bytes) -> Result<(), (PushRefused, Bytes)> {
+    /// [`PushError`] with the payload; nothing was queued.
+    pub fn push(&mut self, class: Class, payload: Bytes) -> Result<(), (PushError, Bytes)> {
         if self.state != OutboxState::Open {
-            return Err((PushRefused::Closed, payload));
+            return Err((PushError::Closed, payload));
         }
-        self.queue_mut(class).push(payload).map_err(|payload| (PushRefused::Full, payload))
+        self.queue_mut(class).push(payload).map_err(|payload| (PushError::Full, payload))
     }
 
     /// Queues a control frame. It is dropped if the queue is full or closed, because heartbeats must not accumulate.
     pub fn push_control(&mut self, frame: &ControlFrame) {
-        if matches!(self.state, OutboxState::Open | OutboxState::SayingGoodbye) {
+        if matches!(self.state, OutboxState::Open | OutboxState::Leaving) {
             let _ = self.control.push(frame.payload());
         }
     }
@@ -89,23 +89,23 @@ impl Outbox {
             self.stream_turn_bytes = 0;
             return Some((Class::Bulk, payload));
         }
-        self.pop_goodbye()
+        self.pop_leave_frame()
     }
 
-    fn pop_goodbye(&mut self) -> Option<(Class, Bytes)> {
+    fn pop_leave_frame(&mut self) -> Option<(Class, Bytes)> {
         match self.state {
-            OutboxState::SayingGoodbye => {
+            OutboxState::Leaving => {
                 self.state = OutboxState::Finishing;
-                Some((Class::Control, ControlFrame::Goodbye.payload()))
+                Some((Class::Control, ControlFrame::Leave.payload()))
             }
             OutboxState::Open | OutboxState::Finishing | OutboxState::Closed => None,
         }
     }
 
     /// Stops accepting frames, and sends a leave frame after the queued ones.
-    pub fn say_goodbye(&mut self) {
+    pub fn begin_leave(&mut self) {
         if self.state == OutboxState::Open {
-            self.state = OutboxState::SayingGoodbye;
+            self.state = OutboxState::Leaving;
         }
     }
 
@@ -142,27 +142,27 @@ impl Outbox {
         }
         let stream = self.stream.take_writable();
         let bulk = self.bulk.take_writable();
-        let calm = self.awaits_calm && self.stream.bytes < low_watermark() / 2;
-        self.awaits_calm &= !calm;
-        stream || bulk || calm
+        let drained = self.awaits_low_watermark && self.stream.bytes < low_watermark() / 2;
+        self.awaits_low_watermark &= !drained;
+        stream || bulk || drained
     }
 
     /// Whether the stream queue is below its low watermark, so that a low-priority frame may be queued. If not,
     /// [`take_writable`](Self::take_writable) signals when to check again.
-    pub fn is_calm(&mut self) -> bool {
-        let is_calm = self.stream.bytes < low_watermark();
-        self.awaits_calm |= !is_calm;
-        is_calm && self.state == OutboxState::Open
+    pub fn is_below_low_watermark(&mut self) -> bool {
+        let is_below = self.stream.bytes < low_watermark();
+        self.awaits_low_watermark |= !is_below;
+        is_below && self.state == OutboxState::Open
     }
 
     /// Whether a class can accept another frame. A full queue counts as a refusal, so
     /// [`take_writable`](Self::take_writable) signals when to check again.
-    pub fn has_room(&mut self, class: Class) -> bool {
+    pub fn has_capacity(&mut self, class: Class) -> bool {
         let open = self.state == OutboxState::Open;
         let queue = self.queue_mut(class);
-        let room = queue.bytes < queue.cap;
-        queue.refused |= !room;
-        open && room
+        let has_capacity = queue.bytes < queue.capacity;
+        queue.refused |= !has_capacity;
+        open && has_capacity
     }
 
     /// Returns the bytes queued in a class, including headers.
@@ -170,7 +170,7 @@ impl Outbox {
         self.queue(class).bytes
     }
 
-    fn queue(&self, class: Class) -> &Queue {
+    fn queue(&self, class: Class) -> &FrameQueue {
         match class {
             Class::Control => &self.control,
             Class::Stream => &self.stream,
@@ -178,7 +178,7 @@ impl Outbox {
         }
     }
 
-    fn queue_mut(&mut self, class: Class) -> &mut Queue {
+    fn queue_mut(&mut self, class: Class) -> &mut FrameQueue {
         match class {
             Class::Control => &mut self.control,
             Class::Stream => &mut self.stream,
@@ -190,23 +190,23 @@ impl Outbox {
 /// Senders queue a small batch without asking for room while the stream queue is below this level, so it shrinks with
 /// the queue.
 fn low_watermark() -> usize {
-    Knob::StreamQueueBytes.cap(2 * CALM_BYTES) / 2
+    Knob::StreamQueueBytes.cap(2 * LOW_WATERMARK_BYTES) / 2
 }
 
-struct Queue {
+struct FrameQueue {
     frames: VecDeque<Bytes>,
     bytes: usize,
-    cap: usize,
+    capacity: usize,
     refused: bool,
 }
 
-impl Queue {
-    fn new(cap: usize) -> Self {
-        Self { frames: VecDeque::new(), bytes: 0, cap, refused: false }
+impl FrameQueue {
+    fn new(capacity: usize) -> Self {
+        Self { frames: VecDeque::new(), bytes: 0, capacity, refused: false }
     }
 
     fn push(&mut self, payload: Bytes) -> Result<(), Bytes> {
-        if self.bytes >= self.cap {
+        if self.bytes >= self.capacity {
             self.refused = true;
             return Err(payload);
         }
@@ -222,7 +222,7 @@ impl Queue {
     }
 
     fn take_writable(&mut self) -> bool {
-        let writable = self.refused && self.bytes < self.cap / 2;
+        let writable = self.refused && self.bytes < self.capacity / 2;
         if writable {
             self.refused = false;
         }
@@ -230,15 +230,15 @@ impl Queue {
     }
 }
 
-impl std::fmt::Debug for Queue {
+impl std::fmt::Debug for FrameQueue {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} frames, {} of {} bytes", self.frames.len(), self.bytes, self.cap)
+        write!(f, "{} frames, {} of {} bytes", self.frames.len(), self.bytes, self.capacity)
     }
 }
 
 /// Why an outbox refused a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PushRefused {
+pub enum PushError {
     /// The class's queue is full.
     Full,
     /// The outbox no longer accepts frames.
@@ -284,11 +284,11 @@ mod tests {
     fn a_frame_is_accepted_below_the_capacity_and_refused_at_it() {
         let mut outbox = outbox();
         outbox.push(Class::Stream, payload(1_000 - HEADER_BYTES - 1)).unwrap();
-        assert!(outbox.has_room(Class::Stream));
+        assert!(outbox.has_capacity(Class::Stream));
         outbox.push(Class::Stream, payload(5_000)).unwrap();
-        assert!(!outbox.has_room(Class::Stream));
-        assert!(matches!(outbox.push(Class::Stream, payload(1)), Err((PushRefused::Full, _))));
-        assert!(outbox.has_room(Class::Bulk));
+        assert!(!outbox.has_capacity(Class::Stream));
+        assert!(matches!(outbox.push(Class::Stream, payload(1)), Err((PushError::Full, _))));
+        assert!(outbox.has_capacity(Class::Bulk));
     }
 
     #[test]
@@ -306,12 +306,12 @@ mod tests {
 
     #[test]
     fn a_stream_above_its_low_watermark_reports_writable_once_when_it_drains() {
-        let mut outbox = Outbox::new(1_000, 4 * CALM_BYTES, 1_000);
-        assert!(outbox.is_calm());
+        let mut outbox = Outbox::new(1_000, 4 * LOW_WATERMARK_BYTES, 1_000);
+        assert!(outbox.is_below_low_watermark());
         for _ in 0..4 {
-            outbox.push(Class::Stream, payload(CALM_BYTES / 4)).unwrap();
+            outbox.push(Class::Stream, payload(LOW_WATERMARK_BYTES / 4)).unwrap();
         }
-        assert!(!outbox.is_calm());
+        assert!(!outbox.is_below_low_watermark());
         for expected in [false, false, true, false] {
             outbox.pop();
             assert_eq!(outbox.take_writable(), expected);
@@ -322,11 +322,11 @@ mod tests {
     fn the_leave_frame_follows_all_queued_frames_and_is_the_last() {
         let mut outbox = outbox();
         outbox.push(Class::Bulk, payload(1)).unwrap();
-        outbox.say_goodbye();
-        assert!(matches!(outbox.push(Class::Stream, payload(1)), Err((PushRefused::Closed, _))));
+        outbox.begin_leave();
+        assert!(matches!(outbox.push(Class::Stream, payload(1)), Err((PushError::Closed, _))));
         assert_eq!(outbox.pop().map(|(class, _)| class), Some(Class::Bulk));
         assert!(!outbox.is_finished());
-        assert_eq!(outbox.pop(), Some((Class::Control, ControlFrame::Goodbye.payload())));
+        assert_eq!(outbox.pop(), Some((Class::Control, ControlFrame::Leave.payload())));
         assert_eq!(outbox.pop(), None);
         assert!(outbox.is_finished());
     }

@@ -2,7 +2,7 @@
 //!
 //! The listener passes a client's first message to this module. An accepted connection goes to the layer above, which
 //! asks for clients once it can serve them. Invariant: a client counts against [`MAX_CLIENTS`] for as long as its
-//! [`Place`] exists, and never against a limit for nodes.
+//! [`ClientSlot`] exists, and never against a limit for nodes.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
@@ -26,7 +26,7 @@ pub struct Client {
     /// The largest frame that either side may send, in bytes: class byte and payload.
     pub max_frame_bytes: usize,
     /// The client's slot. Drop it together with the connection.
-    pub place: Place,
+    pub slot: ClientSlot,
 }
 
 impl fmt::Debug for Client {
@@ -37,12 +37,12 @@ impl fmt::Debug for Client {
 
 /// One of a node's client slots. Dropping it frees the slot.
 #[derive(Debug)]
-pub struct Place {
+pub struct ClientSlot {
     _permit: OwnedSemaphorePermit,
     garbage: Arc<AtomicU64>,
 }
 
-impl Place {
+impl ClientSlot {
     /// Records that the connection was closed because the client sent invalid data.
     pub fn count_garbage(&self) {
         self.garbage.fetch_add(1, Ordering::Relaxed);
@@ -52,55 +52,55 @@ impl Place {
 /// A node's client slots, and the channel that passes accepted clients to the layer above.
 #[derive(Debug)]
 pub(crate) struct Admission {
-    places: Arc<Semaphore>,
+    slots: Arc<Semaphore>,
     garbage: Arc<AtomicU64>,
     /// Unbounded, because the slots already limit the number of clients.
-    taker: RefCell<Option<UnboundedSender<Client>>>,
+    sender: RefCell<Option<UnboundedSender<Client>>>,
     pub(crate) only_operators: Cell<bool>,
 }
 
 impl Admission {
     pub(crate) fn new() -> Self {
         Self {
-            places: Arc::new(Semaphore::new(MAX_CLIENTS)),
+            slots: Arc::new(Semaphore::new(MAX_CLIENTS)),
             garbage: Arc::default(),
-            taker: RefCell::default(),
+            sender: RefCell::default(),
             only_operators: Cell::new(false),
         }
     }
 
     /// Starts accepting clients and returns a channel of new ones.
     pub(crate) fn open(&self) -> UnboundedReceiver<Client> {
-        let (taker, clients) = mpsc::unbounded_channel();
-        *self.taker.borrow_mut() = Some(taker);
+        let (sender, clients) = mpsc::unbounded_channel();
+        *self.sender.borrow_mut() = Some(sender);
         clients
     }
 
     /// Decides whether to admit a client. `ours` is this node's cluster name.
-    pub(crate) fn judge(&self, ours: &str, role: &Role) -> Result<Place, ClientRefusal> {
+    pub(crate) fn try_reserve(&self, ours: &str, role: &Role) -> Result<ClientSlot, ClientRefusal> {
         let (Role::Client { cluster: theirs } | Role::Operator { cluster: theirs }) = role;
         if ours != theirs {
             return Err(ClientRefusal::OtherCluster { theirs: ours.to_owned(), ours: theirs.to_owned() });
         }
         let is_early = self.only_operators.get() && matches!(role, Role::Client { .. });
-        if is_early || self.taker.borrow().as_ref().is_none_or(UnboundedSender::is_closed) {
+        if is_early || self.sender.borrow().as_ref().is_none_or(UnboundedSender::is_closed) {
             return Err(ClientRefusal::Unready);
         }
-        match Arc::clone(&self.places).try_acquire_owned() {
-            Ok(permit) => Ok(Place { _permit: permit, garbage: Arc::clone(&self.garbage) }),
+        match Arc::clone(&self.slots).try_acquire_owned() {
+            Ok(permit) => Ok(ClientSlot { _permit: permit, garbage: Arc::clone(&self.garbage) }),
             Err(_) => Err(ClientRefusal::TooMany { limit: MAX_CLIENTS }),
         }
     }
 
     /// Passes a client to the layer above. If the receiver is gone, the connection is closed.
     pub(crate) fn admit(&self, client: Client) {
-        if let Some(taker) = &*self.taker.borrow() {
-            let _ = taker.send(client);
+        if let Some(sender) = &*self.sender.borrow() {
+            let _ = sender.send(client);
         }
     }
 
     pub(crate) fn connected(&self) -> usize {
-        MAX_CLIENTS - self.places.available_permits()
+        MAX_CLIENTS - self.slots.available_permits()
     }
 
     pub(crate) fn garbage(&self) -> u64 {

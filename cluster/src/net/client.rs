@@ -10,13 +10,13 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use tokio::time::sleep;
 
-use super::dialer::introduce;
+use super::dialer::connect_and_exchange;
 use super::{Stream, World};
 use crate::backoff::Backoff;
 use crate::config::is_host_port;
 use crate::id::NodeId;
 use crate::limits::MAX_ADDRS_PER_SEED;
-use crate::link::client::{ClientRefusal, Reception, Role, VERSIONS, decode_reception, encode};
+use crate::link::client::{ClientHelloReply, ClientRefusal, Role, VERSIONS, decode_reply, encode};
 use crate::ports;
 
 /// The timeout of a TCP connect, and separately of the handshake after it.
@@ -26,7 +26,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
 
 /// A connection to a node that has accepted this client.
-pub struct Connected {
+pub struct NodeConnection {
     /// The connection.
     pub stream: Box<dyn Stream>,
     /// The node.
@@ -35,7 +35,7 @@ pub struct Connected {
     pub max_frame_bytes: usize,
 }
 
-impl fmt::Debug for Connected {
+impl fmt::Debug for NodeConnection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Connected").field("node", &self.node).finish_non_exhaustive()
     }
@@ -57,14 +57,14 @@ pub struct ClientDialer {
 impl ClientDialer {
     /// Creates a dialer for `cluster`. Each node address is `host:port`, or has a port range such as `host:7946-7955`.
     pub fn new(world: World, cluster: String, nodes: Vec<String>) -> Self {
-        let nodes = nodes.into_iter().flat_map(|node| ports::names(&node)).collect();
+        let nodes = nodes.into_iter().flat_map(|node| ports::expand(&node)).collect();
         let rng = SmallRng::seed_from_u64(world.rng_seed);
         Self { world, cluster, nodes, unready: Vec::new(), backoff: Backoff::new(BACKOFF.0, BACKOFF.1), rng }
     }
 
     /// Tries each address once, until a node accepts this client. Returns the connection, if any, and each failed
     /// address with a description of its error.
-    pub async fn search(&mut self) -> (Option<Connected>, Vec<(String, String)>) {
+    pub async fn connect_any(&mut self) -> (Option<NodeConnection>, Vec<(String, String)>) {
         let mut failed = Vec::new();
         self.unready.clear();
         for _ in 0..self.nodes.len() {
@@ -83,7 +83,7 @@ impl ClientDialer {
 
     /// After a failed search, connects as an operator to a node that is not ready because it is waiting for other
     /// nodes.
-    pub async fn search_waiting(&mut self) -> Option<Connected> {
+    pub async fn connect_as_operator(&mut self) -> Option<NodeConnection> {
         for node in std::mem::take(&mut self.unready) {
             if let Ok(connected) = self.dial(&node, Role::Operator { cluster: self.cluster.clone() }).await {
                 return Some(connected);
@@ -93,11 +93,11 @@ impl ClientDialer {
     }
 
     /// Waits before the next search, with exponential backoff.
-    pub async fn pause(&mut self) {
-        sleep(self.backoff.next_wait(&mut self.rng)).await;
+    pub async fn back_off(&mut self) {
+        sleep(self.backoff.next_delay(&mut self.rng)).await;
     }
 
-    async fn dial(&mut self, node: &str, role: Role) -> Result<Connected, String> {
+    async fn dial(&mut self, node: &str, role: Role) -> Result<NodeConnection, String> {
         if !is_host_port(node) {
             return Err("invalid address; it must be host:port, such as 10.0.0.1:7946".to_owned());
         }
@@ -106,7 +106,7 @@ impl ClientDialer {
         let hello = encode(&role);
         let mut reason = "the name resolves to no address".to_owned();
         for addr in addrs.into_iter().take(MAX_ADDRS_PER_SEED) {
-            match introduce(&*self.world.network, addr, CONNECT_TIMEOUT, &hello).await {
+            match connect_and_exchange(&*self.world.network, addr, CONNECT_TIMEOUT, &hello).await {
                 Ok((_, versions, _)) if VERSIONS.common(versions).is_none() => {
                     reason = format!(
                         "the node there supports protocol versions {} to {}, and clients need version {}; upgrade the \
@@ -114,11 +114,11 @@ impl ClientDialer {
                         versions.min, versions.max, VERSIONS.max
                     );
                 }
-                Ok((stream, _, body)) => match decode_reception(&body) {
-                    Ok(Reception::Accepted { node, max_frame_bytes }) => {
-                        return Ok(Connected { stream, node, max_frame_bytes });
+                Ok((stream, _, body)) => match decode_reply(&body) {
+                    Ok(ClientHelloReply::Accepted { node, max_frame_bytes }) => {
+                        return Ok(NodeConnection { stream, node, max_frame_bytes });
                     }
-                    Ok(Reception::Refused(refusal)) => {
+                    Ok(ClientHelloReply::Refused(refusal)) => {
                         self.unready.extend((refusal == ClientRefusal::Unready).then(|| node.to_owned()));
                         reason = format!("the node there refused: {refusal}");
                     }

@@ -3,7 +3,7 @@
 //! Link readers wait while the channel is full, which applies TCP backpressure to the sender. The tasks that maintain
 //! the cluster must not wait for the layer above, so their events go into a backlog in front of the channel. Invariant:
 //! no event overtakes the backlog, so events are delivered in the order in which they occurred. The backlog stays short
-//! because the tasks that could fill it wait for [`EventGate::drained`] first.
+//! because the tasks that could fill it wait for [`EventSender::drained`] first.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -16,32 +16,32 @@ use crate::knobs::Knob;
 use crate::limits::MAX_QUEUED_EVENTS;
 
 #[derive(Debug)]
-pub(crate) struct EventGate {
+pub(crate) struct EventSender {
     events: mpsc::Sender<ClusterEvent>,
     backlog: RefCell<VecDeque<ClusterEvent>>,
     backlog_filled: Notify,
     backlog_drained: Notify,
-    silent: Cell<bool>,
-    silenced: Notify,
+    is_muted: Cell<bool>,
+    muted: Notify,
 }
 
-impl EventGate {
+impl EventSender {
     pub(crate) fn new() -> (Self, mpsc::Receiver<ClusterEvent>) {
         let (events, receiver) = mpsc::channel(Knob::QueuedEvents.cap(MAX_QUEUED_EVENTS));
-        let gate = Self {
+        let sender = Self {
             events,
             backlog: RefCell::default(),
             backlog_filled: Notify::new(),
             backlog_drained: Notify::new(),
-            silent: Cell::new(false),
-            silenced: Notify::new(),
+            is_muted: Cell::new(false),
+            muted: Notify::new(),
         };
-        (gate, receiver)
+        (sender, receiver)
     }
 
     /// Emits an event without waiting.
     pub(crate) fn emit(&self, event: ClusterEvent) {
-        if self.silent.get() {
+        if self.is_muted.get() {
             return;
         }
         let mut backlog = self.backlog.borrow_mut();
@@ -64,17 +64,17 @@ impl EventGate {
             if !self.backlog.borrow().is_empty() {
                 self.drained().await;
             }
-            if self.silent.get() {
+            if self.is_muted.get() {
                 return;
             }
             match self.events.try_send(event) {
                 Ok(()) | Err(TrySendError::Closed(_)) => return,
                 Err(TrySendError::Full(refused)) => event = refused,
             }
-            let silenced = self.silenced.notified();
+            let muted = self.muted.notified();
             tokio::select! {
                 biased;
-                () = silenced => return,
+                () = muted => return,
                 permit = self.events.reserve() => match permit {
                     Ok(permit) if self.backlog.borrow().is_empty() => {
                         permit.send(event);
@@ -114,10 +114,10 @@ impl EventGate {
     }
 
     /// Discards the backlog and all later events, so that a graceful leave can finish without a consumer.
-    pub(crate) fn silence(&self) {
-        self.silent.set(true);
+    pub(crate) fn mute(&self) {
+        self.is_muted.set(true);
         self.backlog.borrow_mut().clear();
-        self.silenced.notify_waiters();
+        self.muted.notify_waiters();
         self.backlog_drained.notify_waiters();
     }
 }
@@ -138,15 +138,15 @@ mod tests {
 
     #[tokio::test]
     async fn nothing_overtakes_the_backlog_and_nothing_is_lost() {
-        let (gate, mut receiver) = EventGate::new();
-        let gate = Rc::new(gate);
+        let (sender, mut receiver) = EventSender::new();
+        let sender = Rc::new(sender);
         let local = tokio::task::LocalSet::new();
         local
             .run_until(async move {
-                let pump = Rc::clone(&gate);
+                let pump = Rc::clone(&sender);
                 tokio::task::spawn_local(async move { pump.pump().await });
                 let count = MAX_QUEUED_EVENTS + 100;
-                let producer = Rc::clone(&gate);
+                let producer = Rc::clone(&sender);
                 tokio::task::spawn_local(async move {
                     for n in 0..count {
                         producer.emit(frame(n));
@@ -167,10 +167,10 @@ mod tests {
 
     #[tokio::test]
     async fn muting_releases_a_waiting_sender() {
-        let (gate, _receiver) = EventGate::new();
+        let (sender, _receiver) = EventSender::new();
         for n in 0..MAX_QUEUED_EVENTS {
-            gate.send(frame(n)).await;
+            sender.send(frame(n)).await;
         }
-        let ((), ()) = tokio::join!(biased; gate.send(frame(0)), async { gate.silence() });
+        let ((), ()) = tokio::join!(biased; sender.send(frame(0)), async { sender.mute() });
     }
 }

@@ -19,39 +19,39 @@ use tokio::time::Instant;
 use super::World;
 use super::admission::Admission;
 use super::dialer;
-use super::events::EventGate;
+use super::events::EventSender;
 use super::listener::PendingHandshakes;
 use crate::clock::ClusterClock;
 use crate::config::ClusterConfig;
 use crate::core::{Core, Output};
 use crate::counters::ClusterStats;
 use crate::error::StartError;
-use crate::gossip::{DatagramCounters, Detoured, Gossip};
+use crate::gossip::{DatagramCounters, FallbackMessage, Gossip};
 use crate::member::Member;
 
 /// How long the main loop sleeps when the core has no timer pending.
-const IDLE: Duration = Duration::from_hours(1);
+const IDLE_SLEEP: Duration = Duration::from_hours(1);
 
 pub(crate) struct Hub {
     /// The configuration, with the advertised port resolved.
     pub(crate) config: Rc<ClusterConfig>,
     pub(crate) world: World,
     pub(crate) clock: Arc<ClusterClock>,
-    pub(crate) events: EventGate,
+    pub(crate) events: EventSender,
     /// Wakes the main loop.
-    pub(crate) nudged: Notify,
+    pub(crate) wake: Notify,
     /// Notified after the core was driven, because a graceful leave may have finished.
     pub(crate) progressed: Notify,
     pub(crate) datagram_counters: Arc<DatagramCounters>,
     /// The TCP fallback channel, for gossip that cannot be delivered over UDP.
-    pub(crate) to_links: mpsc::Sender<Detoured>,
+    pub(crate) to_links: mpsc::Sender<FallbackMessage>,
     pub(crate) pending: PendingHandshakes,
     pub(crate) admission: Admission,
-    began: Instant,
+    started_at: Instant,
     core: RefCell<Core>,
     started: Cell<Option<oneshot::Sender<Result<(), StartError>>>>,
     gossip: RefCell<Option<Rc<Gossip>>>,
-    is_gossip_wanted: Cell<bool>,
+    is_gossip_requested: Cell<bool>,
     /// When the main loop is next due to wake.
     sleeps_until: Cell<Duration>,
     tasks: RefCell<JoinSet<()>>,
@@ -62,25 +62,25 @@ impl Hub {
     pub(crate) fn new(
         config: ClusterConfig,
         world: World,
-        events: EventGate,
+        events: EventSender,
         started: oneshot::Sender<Result<(), StartError>>,
-        to_links: mpsc::Sender<Detoured>,
+        to_links: mpsc::Sender<FallbackMessage>,
     ) -> Self {
         let config = Rc::new(config);
         let core = Core::new(Rc::clone(&config), Duration::ZERO, world.clock.now(), world.rng_seed);
         Self {
             events,
-            nudged: Notify::new(),
+            wake: Notify::new(),
             progressed: Notify::new(),
             datagram_counters: Arc::default(),
             to_links,
             pending: PendingHandshakes::default(),
             admission: Admission::new(),
-            began: Instant::now(),
+            started_at: Instant::now(),
             core: RefCell::new(core),
             started: Cell::new(Some(started)),
             gossip: RefCell::new(None),
-            is_gossip_wanted: Cell::new(false),
+            is_gossip_requested: Cell::new(false),
             sleeps_until: Cell::new(Duration::ZERO),
             tasks: RefCell::new(JoinSet::new()),
             config,
@@ -95,13 +95,13 @@ impl Hub {
     }
 
     /// Passes an input and the current time to the core, and dispatches all resulting outputs.
-    pub(crate) fn drive<R>(self: &Rc<Self>, tell: impl FnOnce(&mut Core, Duration) -> R) -> R {
-        let result = tell(&mut self.core.borrow_mut(), self.now());
+    pub(crate) fn drive<R>(self: &Rc<Self>, input: impl FnOnce(&mut Core, Duration) -> R) -> R {
+        let result = input(&mut self.core.borrow_mut(), self.now());
         while let Some(output) = self.next_output() {
-            self.carry_out(output);
+            self.execute(output);
         }
         if self.read(Core::next_wake).is_some_and(|at| at < self.sleeps_until.get()) {
-            self.nudged.notify_one();
+            self.wake.notify_one();
         }
         self.progressed.notify_waiters();
         result
@@ -111,30 +111,30 @@ impl Hub {
         self.core.borrow_mut().poll_output()
     }
 
-    fn carry_out(self: &Rc<Self>, output: Output) {
+    fn execute(self: &Rc<Self>, output: Output) {
         match output {
             Output::Resolve { seed, name } => self.spawn(dialer::resolve(Rc::clone(self), seed, name)),
-            Output::Call { number, to, hello } => self.spawn(dialer::call(Rc::clone(self), number, to, hello)),
-            Output::Greet(addr) => self.greet(addr),
-            Output::Gossip => {
-                self.is_gossip_wanted.set(true);
-                self.nudged.notify_one();
+            Output::Dial { number, to, hello } => self.spawn(dialer::dial(Rc::clone(self), number, to, hello)),
+            Output::GossipWith(addr) => self.gossip_with(addr),
+            Output::StartGossip => {
+                self.is_gossip_requested.set(true);
+                self.wake.notify_one();
             }
-            Output::SayLeft => {
+            Output::PublishLeft => {
                 if let Some(gossip) = self.gossip() {
-                    self.spawn(async move { gossip.say_left().await });
+                    self.spawn(async move { gossip.publish_left().await });
                 }
             }
-            Output::SayBroken(broken) => {
+            Output::PublishBrokenLinks(broken) => {
                 if let Some(gossip) = self.gossip() {
-                    self.spawn(async move { gossip.say_broken(&broken).await });
+                    self.spawn(async move { gossip.publish_broken_links(&broken).await });
                 }
             }
-            Output::CorrectClock(by_ms) => self.clock.correct(by_ms),
+            Output::CorrectClock(by_ms) => self.clock.set_correction(by_ms),
             Output::Send(link) => link.wake_sender(),
             // The link's session already waits for the stop signal.
             Output::Close(_) => {}
-            Output::Tell(event) => self.events.emit(event),
+            Output::Emit(event) => self.events.emit(event),
             Output::Started(result) => self.started(result),
         }
     }
@@ -148,14 +148,14 @@ impl Hub {
     }
 
     pub(crate) fn now(&self) -> Duration {
-        self.began.elapsed()
+        self.started_at.elapsed()
     }
 
     /// Returns the time of the core's next timer.
     pub(crate) fn next_wake(&self) -> Instant {
-        let at = self.read(Core::next_wake).unwrap_or_else(|| self.now() + IDLE);
+        let at = self.read(Core::next_wake).unwrap_or_else(|| self.now() + IDLE_SLEEP);
         self.sleeps_until.set(at);
-        self.began + at
+        self.started_at + at
     }
 
     pub(crate) fn me(&self) -> Member {
@@ -166,12 +166,12 @@ impl Hub {
         let datagrams = &self.datagram_counters;
         let core = self.core.borrow();
         ClusterStats {
-            is_out_of_reach: core.is_out_of_reach(),
+            is_out_of_reach: core.is_excluded(),
             links_up: core.links().count(),
             clients: self.admission.connected(),
             garbage_clients: self.admission.garbage(),
             datagrams_out: datagrams.sent.load(Ordering::Relaxed),
-            datagrams_in: datagrams.taken.load(Ordering::Relaxed),
+            datagrams_in: datagrams.received.load(Ordering::Relaxed),
             oversized_datagrams: datagrams.oversized.load(Ordering::Relaxed),
             unsent_datagrams: datagrams.unsent.load(Ordering::Relaxed),
             garbage_datagrams: datagrams.garbage.load(Ordering::Relaxed),
@@ -181,13 +181,13 @@ impl Hub {
         }
     }
 
-    pub(crate) fn count(&self, change: impl FnOnce(&mut ClusterStats)) {
+    pub(crate) fn update_stats(&self, change: impl FnOnce(&mut ClusterStats)) {
         change(&mut self.core.borrow_mut().stats);
     }
 
     /// Returns whether `line` has not been logged before, and records it.
-    pub(crate) fn is_news(&self, line: String) -> bool {
-        self.core.borrow_mut().is_news(line)
+    pub(crate) fn should_log_once(&self, line: String) -> bool {
+        self.core.borrow_mut().should_log_once(line)
     }
 
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
@@ -208,8 +208,8 @@ impl Hub {
     // ---- gossip
 
     /// Returns and clears the request to start or restart gossip.
-    pub(crate) fn take_gossip_wanted(&self) -> bool {
-        self.is_gossip_wanted.take()
+    pub(crate) fn take_gossip_request(&self) -> bool {
+        self.is_gossip_requested.take()
     }
 
     pub(crate) fn set_gossip(&self, gossip: Option<Gossip>) {
@@ -220,9 +220,9 @@ impl Hub {
         self.gossip.borrow().clone()
     }
 
-    fn greet(&self, addr: SocketAddr) {
+    fn gossip_with(&self, addr: SocketAddr) {
         if let Some(gossip) = &*self.gossip.borrow() {
-            gossip.greet(addr);
+            gossip.gossip_with(addr);
         }
     }
 }

@@ -16,84 +16,85 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
-use super::admission::{Client, Place};
+use super::admission::{Client, ClientSlot};
 use super::hub::Hub;
 use super::{Listener, Stream, session};
-use crate::limits::{CLIENT_FRAME_BYTES, MAX_PENDING_HANDSHAKES, MAX_PENDING_OF_ADDRESS};
-use crate::link::client::{self, Reception, decode_role};
+use crate::encryption::{is_encrypted, key_mismatch};
+use crate::limits::{CLIENT_FRAME_BYTES, MAX_PENDING_HANDSHAKES, MAX_PENDING_PER_ADDRESS};
+use crate::link::client::{self, ClientHelloReply, decode_role};
 use crate::link::handshake::{
-    Answer, Hello, Intent, PREFIX_BYTES, PROTOCOL_MAX, PROTOCOL_MIN, Refusal, Versions, decode_hello, decode_prefix,
-    encode,
+    Hello, HelloReply, Intent, PREFIX_BYTES, PROTOCOL_MAX, PROTOCOL_MIN, Refusal, Versions, decode_hello,
+    decode_prefix, encode,
 };
 use crate::member::Member;
-use crate::seal::{is_sealed, other_keys};
 
 /// The delay after a failed accept. Accept fails when file descriptors run out, and an immediate retry would fail too.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Accepts connections. Never returns.
 pub(crate) async fn run(hub: Rc<Hub>, listener: Box<dyn Listener>) {
     loop {
         match listener.accept().await {
-            Ok((stream, from)) => receive(&hub, stream, from),
+            Ok((stream, from)) => spawn_connection(&hub, stream, from),
             Err(error) => {
-                if hub.is_news(format!("accept: {error}")) {
+                if hub.should_log_once(format!("accept: {error}")) {
                     warn!(node = %hub.config.node, %error, "this node could not accept a connection; it keeps \
                         retrying, and this warning is logged once");
                 }
-                sleep(ACCEPT_PAUSE).await;
+                sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
 }
 
-fn receive(hub: &Rc<Hub>, stream: Box<dyn Stream>, from: SocketAddr) {
-    let (number, gives_way) = hub.pending.begin(from.ip());
-    hub.spawn(meet(Rc::clone(hub), stream, from, number, gives_way));
+fn spawn_connection(hub: &Rc<Hub>, stream: Box<dyn Stream>, from: SocketAddr) {
+    let (number, evicted) = hub.pending.begin(from.ip());
+    hub.spawn(serve_connection(Rc::clone(hub), stream, from, number, evicted));
 }
 
 /// Performs the handshake, then runs a node's link or passes a client to the layer above.
-async fn meet(
+async fn serve_connection(
     hub: Rc<Hub>,
     mut stream: Box<dyn Stream>,
     from: SocketAddr,
     number: u64,
-    gives_way: oneshot::Receiver<()>,
+    evicted: oneshot::Receiver<()>,
 ) {
-    let greeting = async {
+    let handshaking = async {
         hub.events.drained().await;
-        timeout(hub.config.connect_timeout, greet(&hub, &mut stream, from)).await
+        timeout(hub.config.connect_timeout, handshake(&hub, &mut stream, from)).await
     };
-    let met = tokio::select! {
+    let outcome = tokio::select! {
         biased;
-        _ = gives_way => {
-            hub.count(|stats| stats.dropped_connections += 1);
+        _ = evicted => {
+            hub.update_stats(|stats| stats.dropped_connections += 1);
             return;
         }
-        met = greeting => met,
+        outcome = handshaking => outcome,
     };
     hub.pending.end(number);
-    match met {
-        Ok(Ok(Met::Node(as_me, hello, version))) => match hello.intent {
-            Intent::Join | Intent::Notice => {
+    match outcome {
+        Ok(Ok(HandshakeOutcome::Node(identity, hello, version))) => match hello.intent {
+            Intent::Join | Intent::GoneNotice => {
                 let _ = timeout(hub.config.connect_timeout, stream.shutdown()).await;
             }
             Intent::Link => {
-                if let Some(link) = hub.drive(|core, now| core.handle_answered(now, &as_me, &hello.member, version)) {
+                if let Some(link) = hub.drive(|core, now| core.handle_accepted(now, &identity, &hello.member, version))
+                {
                     session::run(&hub, stream, &link).await;
                 }
             }
         },
-        Ok(Ok(Met::Client(place))) => {
-            hub.admission.admit(Client { stream, addr: from, max_frame_bytes: CLIENT_FRAME_BYTES, place });
+        Ok(Ok(HandshakeOutcome::Client(slot))) => {
+            hub.admission.admit(Client { stream, addr: from, max_frame_bytes: CLIENT_FRAME_BYTES, slot });
         }
-        Ok(Ok(Met::Refused)) => {}
+        Ok(Ok(HandshakeOutcome::Refused)) => {}
         Ok(Err(reason)) => {
-            hub.count(|stats| stats.garbage_handshakes += 1);
+            hub.update_stats(|stats| stats.garbage_handshakes += 1);
             debug!(node = %hub.config.node, addr = %from, reason, "a connection was closed during its handshake");
         }
         Err(_) => {
-            hub.count(|stats| stats.garbage_handshakes += 1);
+            hub.update_stats(|stats| stats.garbage_handshakes += 1);
             debug!(node = %hub.config.node, addr = %from, "a connection did not finish its handshake in time");
         }
     }
@@ -111,8 +112,9 @@ impl PendingHandshakes {
     /// Otherwise, if the total is at the limit, evicts the oldest of all.
     fn begin(&self, from: IpAddr) -> (u64, oneshot::Receiver<()>) {
         let mut connections = self.connections.borrow_mut();
-        let of_address = || connections.iter().filter(|(_, (address, _))| *address == from).map(|(number, _)| *number);
-        let too_many = of_address().nth(MAX_PENDING_OF_ADDRESS - 1).and_then(|_| of_address().next());
+        let from_address =
+            || connections.iter().filter(|(_, (address, _))| *address == from).map(|(number, _)| *number);
+        let too_many = from_address().nth(MAX_PENDING_PER_ADDRESS - 1).and_then(|_| from_address().next());
         if let Some(oldest) = too_many {
             connections.remove(&oldest);
         } else if connections.len() >= MAX_PENDING_HANDSHAKES {
@@ -120,9 +122,9 @@ impl PendingHandshakes {
         }
         let number = self.last.get() + 1;
         self.last.set(number);
-        let (keep, gives_way) = oneshot::channel();
+        let (keep, evicted) = oneshot::channel();
         connections.insert(number, (from, keep));
-        (number, gives_way)
+        (number, evicted)
     }
 
     fn end(&self, number: u64) {
@@ -131,82 +133,87 @@ impl PendingHandshakes {
 }
 
 /// The outcome of a handshake.
-enum Met {
+enum HandshakeOutcome {
     /// A node was accepted. Holds this node's identity at that time, the hello and the negotiated protocol version.
     Node(Member, Box<Hello>, u16),
     /// A client was accepted.
-    Client(Place),
+    Client(ClientSlot),
     /// The dialer was refused and notified.
     Refused,
 }
 
-async fn greet(hub: &Rc<Hub>, stream: &mut Box<dyn Stream>, from: SocketAddr) -> Result<Met, String> {
+async fn handshake(hub: &Rc<Hub>, stream: &mut Box<dyn Stream>, from: SocketAddr) -> Result<HandshakeOutcome, String> {
     let mut prefix = [0; PREFIX_BYTES];
-    let words = |error: std::io::Error| error.to_string();
+    let describe = |error: std::io::Error| error.to_string();
     match stream.read_exact(&mut prefix).await {
         Ok(_) => {}
         // The encryption layer has already sent the refusal.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
-            hub.count(|stats| stats.refused.no_key += 1);
-            if hub.is_news(format!("refused {} for its key: {error}", from.ip())) {
+            hub.update_stats(|stats| stats.refused.no_key += 1);
+            if hub.should_log_once(format!("refused {} for its key: {error}", from.ip())) {
                 info!(node = %hub.config.node, addr = %from, "refused a connection from {}: {error}", from.ip());
             }
-            return Ok(Met::Refused);
+            return Ok(HandshakeOutcome::Refused);
         }
-        Err(error) => return Err(words(error)),
+        Err(error) => return Err(describe(error)),
     }
     let (versions, length) = decode_prefix(&prefix).map_err(|error| error.to_string())?;
     let mut body = vec![0; length];
-    stream.read_exact(&mut body).await.map_err(words)?;
+    stream.read_exact(&mut body).await.map_err(describe)?;
     let Some(version) = Versions::OURS.common(versions) else {
         if client::VERSIONS.common(versions).is_some() {
-            return greet_client(hub, stream, from, &body).await;
+            return client_handshake(hub, stream, from, &body).await;
         }
-        let refusal = if is_sealed(versions) {
-            other_keys("not set", "set")
+        let refusal = if is_encrypted(versions) {
+            key_mismatch("not set", "set")
         } else {
             Refusal::IncompatibleVersion { min: PROTOCOL_MIN, max: PROTOCOL_MAX }
         };
-        hub.drive(|core, _| core.note_refusal(&from.to_string(), &refusal));
-        return refuse(stream, &Answer::Refused(refusal)).await;
+        hub.drive(|core, _| core.record_refusal(&from.to_string(), &refusal));
+        return refuse(stream, &HelloReply::Refused(refusal)).await;
     };
     let hello = decode_hello(&body).map_err(|error| error.to_string())?;
     match hub.drive(|core, _| core.handle_hello(&hello, version)) {
-        Answer::Accepted { member: me, version } => {
-            stream.write_all(&encode(&Answer::Accepted { member: me.clone(), version })).await.map_err(words)?;
-            stream.flush().await.map_err(words)?;
-            Ok(Met::Node(me, Box::new(hello), version))
+        HelloReply::Accepted { member: me, version } => {
+            stream.write_all(&encode(&HelloReply::Accepted { member: me.clone(), version })).await.map_err(describe)?;
+            stream.flush().await.map_err(describe)?;
+            Ok(HandshakeOutcome::Node(me, Box::new(hello), version))
         }
-        refused @ Answer::Refused(_) => refuse(stream, &refused).await,
+        refused @ HelloReply::Refused(_) => refuse(stream, &refused).await,
     }
 }
 
-async fn greet_client(hub: &Hub, stream: &mut Box<dyn Stream>, from: SocketAddr, body: &[u8]) -> Result<Met, String> {
+async fn client_handshake(
+    hub: &Hub,
+    stream: &mut Box<dyn Stream>,
+    from: SocketAddr,
+    body: &[u8],
+) -> Result<HandshakeOutcome, String> {
     let role = decode_role(body).map_err(|error| error.to_string())?;
-    let (reception, met) = match hub.admission.judge(&hub.config.cluster, &role) {
-        Ok(place) => {
+    let (reply, outcome) = match hub.admission.try_reserve(&hub.config.cluster, &role) {
+        Ok(slot) => {
             let node = hub.config.node.clone();
-            (Reception::Accepted { node, max_frame_bytes: CLIENT_FRAME_BYTES }, Met::Client(place))
+            (ClientHelloReply::Accepted { node, max_frame_bytes: CLIENT_FRAME_BYTES }, HandshakeOutcome::Client(slot))
         }
         Err(refusal) => {
-            hub.count(|stats| stats.refused_clients += 1);
+            hub.update_stats(|stats| stats.refused_clients += 1);
             // A console retries as an operator and is then accepted, so this refusal is not logged.
-            let comes_again = refusal == client::ClientRefusal::Unready && hub.admission.only_operators.get();
-            if !comes_again && hub.is_news(format!("refused a client at {}: {refusal:?}", from.ip())) {
+            let will_retry = refusal == client::ClientRefusal::Unready && hub.admission.only_operators.get();
+            if !will_retry && hub.should_log_once(format!("refused a client at {}: {refusal:?}", from.ip())) {
                 info!(node = %hub.config.node, addr = %from, "refused a client at {} with the reason: \
                     \"{refusal}\"", from.ip());
             }
-            (Reception::Refused(refusal), Met::Refused)
+            (ClientHelloReply::Refused(refusal), HandshakeOutcome::Refused)
         }
     };
-    let words = |error: std::io::Error| error.to_string();
-    stream.write_all(&client::encode(&reception)).await.map_err(words)?;
-    stream.flush().await.map_err(words)?;
-    Ok(met)
+    let describe = |error: std::io::Error| error.to_string();
+    stream.write_all(&client::encode(&reply)).await.map_err(describe)?;
+    stream.flush().await.map_err(describe)?;
+    Ok(outcome)
 }
 
-async fn refuse(stream: &mut Box<dyn Stream>, answer: &Answer) -> Result<Met, String> {
-    stream.write_all(&encode(answer)).await.map_err(|error| error.to_string())?;
+async fn refuse(stream: &mut Box<dyn Stream>, reply: &HelloReply) -> Result<HandshakeOutcome, String> {
+    stream.write_all(&encode(reply)).await.map_err(|error| error.to_string())?;
     stream.shutdown().await.map_err(|error| error.to_string())?;
-    Ok(Met::Refused)
+    Ok(HandshakeOutcome::Refused)
 }

@@ -15,9 +15,9 @@ use std::sync::Arc;
 
 pub use self::tokio::TokioNetwork;
 use crate::clock::{SystemClock, WallClock};
+use crate::encryption::EncryptedNetwork;
 use crate::keyring::Keyring;
 pub use crate::network::{Datagrams, Listener, Network, Stream};
-use crate::seal::Sealed;
 
 /// A node's environment: the network, wall time and randomness.
 #[derive(Debug, Clone)]
@@ -33,9 +33,9 @@ pub struct World {
 impl World {
     /// Wraps the network in authentication and encryption, if a keyring is given.
     #[must_use]
-    pub fn sealed(self, keyring: Option<&Arc<Keyring>>, cluster: &str) -> Self {
+    pub fn encrypted(self, keyring: Option<&Arc<Keyring>>, cluster: &str) -> Self {
         let Some(keyring) = keyring else { return self };
-        Self { network: Arc::new(Sealed::new(self.network, Arc::clone(keyring), cluster)), ..self }
+        Self { network: Arc::new(EncryptedNetwork::new(self.network, Arc::clone(keyring), cluster)), ..self }
     }
 
     /// Returns the operating system's network and clock, with a random seed.

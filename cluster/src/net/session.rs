@@ -19,8 +19,8 @@ use tracing::{debug, warn};
 use super::Stream;
 use super::hub::Hub;
 use crate::event::ClusterEvent;
+use crate::link::direct_write::SocketWriter;
 use crate::link::frame::{ControlFrame, FrameDecoder, FrameError, header};
-use crate::link::line::Writer;
 use crate::link::{Class, Link};
 
 /// Frames are batched until a write reaches this size.
@@ -30,10 +30,10 @@ const WRITE_BYTES: usize = 128 << 10;
 const LARGE_PAYLOAD_BYTES: usize = 64 << 10;
 
 /// The timeout for sending the acknowledgment of a leave frame.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
+const LEAVE_ACK_TIMEOUT: Duration = Duration::from_secs(1);
 
-enum End {
-    Goodbye,
+enum SessionEnd {
+    PeerLeft,
     /// The connection was lost or stopped. The hub is notified in every case, because the layer above can also stop a
     /// link.
     Lost(String),
@@ -50,51 +50,51 @@ pub(crate) async fn run(hub: &Rc<Hub>, stream: Box<dyn Stream>, link: &Link) {
             biased;
             reason = link.stopped() => {
                 debug!(node = %hub.config.node, peer = %link.peer().node, reason, "a link was stopped");
-                End::Lost(reason)
+                SessionEnd::Lost(reason)
             }
             end = &mut reading => end,
             written = &mut writing => match written {
                 // The writer has finished, but the peer may still send.
                 Ok(Ok(())) => tokio::select! {
                     biased;
-                    reason = link.stopped() => End::Lost(reason),
+                    reason = link.stopped() => SessionEnd::Lost(reason),
                     end = &mut reading => end,
                 },
-                Ok(Err(error)) => End::Lost(format!("writing failed: {error}")),
-                Err(error) => End::Lost(format!("the writer failed: {error}")),
+                Ok(Err(error)) => SessionEnd::Lost(format!("writing failed: {error}")),
+                Err(error) => SessionEnd::Lost(format!("the writer failed: {error}")),
             },
         }
     };
     match end {
-        End::Goodbye => {
-            hub.drive(|core, now| core.handle_goodbye(now, link));
+        SessionEnd::PeerLeft => {
+            hub.drive(|core, now| core.handle_peer_leave(now, link));
             if !writing.is_finished() {
-                let _ = timeout(CONFIRM_TIMEOUT, writing).await;
+                let _ = timeout(LEAVE_ACK_TIMEOUT, writing).await;
             }
             link.stop("the peer left gracefully");
         }
-        End::Lost(reason) => hub.drive(|core, now| core.handle_lost(now, link, &reason)),
+        SessionEnd::Lost(reason) => hub.drive(|core, now| core.handle_lost(now, link, &reason)),
     }
 }
 
-async fn read(hub: &Rc<Hub>, link: &Link, mut reader: ReadHalf<Box<dyn Stream>>) -> End {
+async fn read(hub: &Rc<Hub>, link: &Link, mut reader: ReadHalf<Box<dyn Stream>>) -> SessionEnd {
     let mut decoder = FrameDecoder::new(hub.config.max_frame_bytes);
     loop {
         let received = reader.read_buf(decoder.read_buffer()).await;
-        link.heard(hub.now());
+        link.record_received(hub.now());
         match received {
-            Ok(0) => return End::Lost("the peer closed the connection".to_owned()),
-            Ok(bytes) => hub.count(|stats| stats.bytes_in += bytes as u64),
-            Err(error) => return End::Lost(format!("reading failed: {error}")),
+            Ok(0) => return SessionEnd::Lost("the peer closed the connection".to_owned()),
+            Ok(bytes) => hub.update_stats(|stats| stats.bytes_in += bytes as u64),
+            Err(error) => return SessionEnd::Lost(format!("reading failed: {error}")),
         }
         match deliver(hub, link, &mut decoder).await {
             Ok(false) => {}
-            Ok(true) => return End::Goodbye,
+            Ok(true) => return SessionEnd::PeerLeft,
             Err(error) => {
-                hub.count(|stats| stats.garbage_frames += 1);
+                hub.update_stats(|stats| stats.garbage_frames += 1);
                 warn!(node = %hub.config.node, peer = %link.peer().node, "closing the link with {}: \
                     {error}", link.peer().node);
-                return End::Lost(error.to_string());
+                return SessionEnd::Lost(error.to_string());
             }
         }
     }
@@ -104,7 +104,7 @@ async fn read(hub: &Rc<Hub>, link: &Link, mut reader: ReadHalf<Box<dyn Stream>>)
 async fn deliver(hub: &Rc<Hub>, link: &Link, decoder: &mut FrameDecoder) -> Result<bool, FrameError> {
     let from = link.peer().origin();
     while let Some((class, payload)) = decoder.next_frame()? {
-        hub.count(|stats| stats.frames_in += 1);
+        hub.update_stats(|stats| stats.frames_in += 1);
         match class {
             Class::Stream | Class::Bulk => hub.events.send(ClusterEvent::Frame { from, class, payload }).await,
             Class::Control => match ControlFrame::parse(&payload)? {
@@ -114,15 +114,15 @@ async fn deliver(hub: &Rc<Hub>, link: &Link, decoder: &mut FrameDecoder) -> Resu
                 }
                 ControlFrame::Gossip(message) => {
                     if let Some(gossip) = hub.gossip() {
-                        gossip.take_from_link(link.peer().addr, message);
+                        gossip.deliver_from_link(link.peer().addr, message);
                     }
                 }
                 ControlFrame::Pong { ping, wall, correction } => {
                     hub.drive(|core, now| core.handle_pong(now, link, ping, (wall, correction), hub.world.clock.now()));
                 }
-                ControlFrame::Goodbye => return Ok(true),
-                ControlFrame::GoodbyeConfirmed => {
-                    link.confirm_goodbye();
+                ControlFrame::Leave => return Ok(true),
+                ControlFrame::LeaveAck => {
+                    link.mark_leave_acked();
                     hub.progressed.notify_waiters();
                 }
             },
@@ -131,28 +131,29 @@ async fn deliver(hub: &Rc<Hub>, link: &Link, decoder: &mut FrameDecoder) -> Resu
     Ok(false)
 }
 
-async fn write(hub: Rc<Hub>, link: Link, mut writer: Writer) -> io::Result<()> {
-    let mut batch = Batch::default();
+async fn write(hub: Rc<Hub>, link: Link, mut writer: SocketWriter) -> io::Result<()> {
+    let mut batch = WriteBatch::default();
     loop {
-        batch.gather(&link);
+        batch.refill(&link);
         if batch.frames == 0 {
             if link.outbox_mut().is_finished() {
                 return writer.shutdown().await;
             }
-            let mut left;
-            (writer, left) = link.line().lend(writer).await;
-            hub.count(|stats| {
-                stats.frames_out += left.frames;
-                stats.frames_out_by_callers += left.frames;
-                stats.bytes_out += left.bytes;
+            let mut leftover;
+            (writer, leftover) = link.direct_writer().lend(writer).await;
+            hub.update_stats(|stats| {
+                stats.frames_out += leftover.frames;
+                stats.frames_out_by_callers += leftover.frames;
+                stats.bytes_out += leftover.bytes;
             });
-            writer = link.line().write_all(writer, &mut left.unsent, Bytes::new()).await?;
+            writer = link.direct_writer().write_all(writer, &mut leftover.unsent, Bytes::new()).await?;
             continue;
         }
         let bytes = batch.len() as u64;
-        writer = link.line().write_all(writer, &mut batch.bytes, batch.large.take().unwrap_or_default()).await?;
-        link.sent(hub.now());
-        hub.count(|stats| {
+        writer =
+            link.direct_writer().write_all(writer, &mut batch.bytes, batch.large.take().unwrap_or_default()).await?;
+        link.record_sent(hub.now());
+        hub.update_stats(|stats| {
             stats.frames_out += batch.frames;
             stats.bytes_out += bytes;
         });
@@ -164,16 +165,16 @@ async fn write(hub: Rc<Hub>, link: Link, mut writer: Writer) -> io::Result<()> {
 
 /// The frames of one write.
 #[derive(Default)]
-struct Batch {
+struct WriteBatch {
     bytes: Vec<u8>,
     /// The payload of the last header in `bytes`.
     large: Option<Bytes>,
     frames: u64,
 }
 
-impl Batch {
+impl WriteBatch {
     /// Refills the batch from the outbox.
-    fn gather(&mut self, link: &Link) {
+    fn refill(&mut self, link: &Link) {
         self.bytes.clear();
         self.large = None;
         self.frames = 0;

@@ -38,19 +38,19 @@ impl Switch {
 }
 
 /// A name that resolves to this host and to an unreachable one.
-pub(crate) const SEVERAL: &str = "several.invalid";
+pub(crate) const MULTI_HOST_NAME: &str = "several.invalid";
 
 /// A name that resolves to this host and to an IPv6 address on which the node does not listen.
-pub(crate) const BOTH_FAMILIES: &str = "both.invalid";
+pub(crate) const DUAL_STACK_NAME: &str = "both.invalid";
 
 /// A name that resolves only to that IPv6 address.
-pub(crate) const OTHER_FAMILY: &str = "other.invalid";
+pub(crate) const IPV6_ONLY_NAME: &str = "other.invalid";
 
 /// An address from the range reserved for documentation.
-const NOBODY6: SocketAddr = SocketAddr::new(IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)), 1);
+const UNREACHABLE_V6: SocketAddr = SocketAddr::new(IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1)), 1);
 
 /// An address from the range reserved for documentation.
-const NOBODY: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 1);
+const UNREACHABLE_V4: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), 1);
 
 #[derive(Debug)]
 pub(crate) struct CutNetwork(pub(crate) Switch);
@@ -87,15 +87,15 @@ impl Network for CutNetwork {
             if self.0.is_cut() {
                 return Err(io::ErrorKind::HostUnreachable.into());
             }
-            if host_port.starts_with(OTHER_FAMILY) {
-                return Ok(vec![NOBODY6]);
+            if host_port.starts_with(IPV6_ONLY_NAME) {
+                return Ok(vec![UNREACHABLE_V6]);
             }
-            let here = host_port.replace(SEVERAL, "localhost").replace(BOTH_FAMILIES, "localhost");
-            let mut addrs = TokioNetwork.resolve(&here).await?;
-            if host_port.starts_with(SEVERAL) {
-                addrs.push(NOBODY);
-            } else if host_port.starts_with(BOTH_FAMILIES) {
-                addrs.push(NOBODY6);
+            let local_name = host_port.replace(MULTI_HOST_NAME, "localhost").replace(DUAL_STACK_NAME, "localhost");
+            let mut addrs = TokioNetwork.resolve(&local_name).await?;
+            if host_port.starts_with(MULTI_HOST_NAME) {
+                addrs.push(UNREACHABLE_V4);
+            } else if host_port.starts_with(DUAL_STACK_NAME) {
+                addrs.push(UNREACHABLE_V6);
             }
             Ok(addrs)
         }

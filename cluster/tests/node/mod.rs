@@ -69,10 +69,10 @@ impl Node {
     /// Starts a node whose network can be cut off.
     pub(crate) async fn start_cuttable(config: ClusterConfig) -> (Self, Switch) {
         let switch = Switch::default();
-        (Self::start_behind(&switch, config).await, switch)
+        (Self::start_with_switch(&switch, config).await, switch)
     }
 
-    pub(crate) async fn start_behind(switch: &Switch, config: ClusterConfig) -> Self {
+    pub(crate) async fn start_with_switch(switch: &Switch, config: ClusterConfig) -> Self {
         let world = World { network: Arc::new(CutNetwork(switch.clone())), ..World::real() };
         let (cluster, events) = Cluster::start(config, world).await.unwrap();
         Self { cluster, events }
@@ -83,7 +83,7 @@ impl Node {
     }
 
     /// The next event, other than `ClockCompared`, which has no fixed place in the order.
-    pub(crate) async fn next(&mut self) -> ClusterEvent {
+    pub(crate) async fn next_event(&mut self) -> ClusterEvent {
         let what = format!("event of {:?}", self.cluster.me());
         self.until(&what, |event| (!matches!(event, ClusterEvent::ClockCompared)).then_some(event)).await
     }
@@ -101,7 +101,7 @@ impl Node {
     }
 
     /// Consumes events until a link to the named node is up.
-    pub(crate) async fn linked(&mut self, name: &str) -> (Member, Link) {
+    pub(crate) async fn wait_for_link(&mut self, name: &str) -> (Member, Link) {
         let what = format!("link to {name}");
         self.until(&what, |event| match event {
             ClusterEvent::LinkUp { peer, link } if peer.node.as_str() == name => Some((peer, link)),
@@ -111,7 +111,7 @@ impl Node {
     }
 
     /// Consumes events until links to all the named nodes are up, in any order.
-    pub(crate) async fn linked_with(&mut self, names: &[&str]) {
+    pub(crate) async fn wait_for_links(&mut self, names: &[&str]) {
         let mut missing: Vec<&str> = names.to_vec();
         self.until("link to each", |event| {
             if let ClusterEvent::LinkUp { peer, .. } = event {
@@ -123,7 +123,7 @@ impl Node {
     }
 
     /// Consumes events until a frame of this class arrives.
-    pub(crate) async fn frame(&mut self, wanted: Class) -> Bytes {
+    pub(crate) async fn next_frame(&mut self, wanted: Class) -> Bytes {
         self.until("frame", |event| match event {
             ClusterEvent::Frame { class, payload, .. } if class == wanted => Some(payload),
             _ => None,

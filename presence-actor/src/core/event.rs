@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use headcount_cluster::{GoneReason, NodeId, Origin};
 
-use super::notices::Memory;
-use super::peer::fleet::Shortfall;
+use super::notices::MemoryPressure;
 use super::peer::readiness::ReadyBy;
+use super::peer::startup_quorum::QuorumShortfall;
 
 /// A notification or instruction from the core to its shell.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,7 +16,7 @@ pub enum StateEvent {
     /// membership layer must not readmit it.
     DeclareGone(Origin, GoneReason),
     /// This node has no peer to compare its clock with, and trusts it from now on.
-    ClockAssumed,
+    ClockTrusted,
     /// A peer's clock is too far ahead for the local logical clock to follow.
     ClockAhead {
         /// The peer.
@@ -27,7 +27,7 @@ pub enum StateEvent {
     /// This node's memory pressure has changed.
     Memory {
         /// The new level.
-        memory: Memory,
+        memory: MemoryPressure,
         /// The accounted size of its keys and entries, in bytes.
         used: usize,
         /// The limit, in bytes.
@@ -36,18 +36,18 @@ pub enum StateEvent {
     /// A required majority was lost or regained.
     Majority {
         /// Whether it was lost.
-        lacks: bool,
+        is_lost: bool,
         /// The number of nodes, of which more than half are required.
-        of: usize,
+        total: usize,
         /// Whether only voters count.
-        of_voters: bool,
+        voters_only: bool,
         /// The nodes that are missing from it because they are not Up.
         absent: Vec<NodeId>,
         /// Voters that are Up but have not caught up enough to vote.
         behind: Vec<NodeId>,
     },
     /// A peer's configuration names other voters.
-    OtherVoters {
+    VotersMismatch {
         /// The peer.
         peer: NodeId,
     },
@@ -62,19 +62,19 @@ pub enum StateEvent {
         limit: usize,
     },
     /// This node serves as a home node without some nodes of its view, which do not respond.
-    ServesWithout {
+    ServingWithoutPeers {
         /// The unresponsive nodes.
-        silent: Vec<NodeId>,
+        unresponsive: Vec<NodeId>,
     },
     /// This node is joining and has not yet contacted all nodes that a ready peer listed.
     StillJoining {
         /// The nodes that it has not contacted.
-        waits_for: Vec<NodeId>,
+        waiting_for: Vec<NodeId>,
     },
     /// This node is not ready because it lacks its startup quorum.
-    WaitsForFleet(Shortfall),
+    AwaitingStartupQuorum(QuorumShortfall),
     /// These persistent nodes have been absent for some seconds. Empty when all have returned.
-    KeepersAbsent(Vec<NodeId>),
+    PersistentNodesAbsent(Vec<NodeId>),
     /// This node is joining and has no link to some nodes that are Up.
     Unlinked {
         /// The nodes without a link.

@@ -20,22 +20,22 @@ use super::State;
 use crate::blob::Blob;
 use crate::dot::OriginIx;
 use crate::origin::{OriginState, Origins};
-use crate::store::authors::Standing;
+use crate::store::authors::OriginStatus;
 use crate::store::cost;
-use crate::store::entry::Entry;
+use crate::store::key_state::KeyState;
 use crate::store::ledger::{Ledger, Slot};
-use crate::store::register::{Content, Desk, Register};
+use crate::store::register::{Content, Register, RegisterContext};
 
 impl State {
     pub(crate) fn check_invariants(&self) {
-        let mut book = Ledger::default();
-        for (key, entry) in self.keyspace.keys.iter() {
-            self.check_entry(key, entry);
-            enter(&mut book, key, entry);
+        let mut expected = Ledger::default();
+        for (key, key_state) in self.keyspace.keys.iter() {
+            self.check_key_state(key, key_state);
+            add_to_ledger(&mut expected, key, key_state);
         }
-        self.check_ledger(&book);
-        self.check_indices(&book);
-        self.check_lists();
+        self.check_ledger(&expected);
+        self.check_indices(&expected);
+        self.check_cached_indexes();
         let keys = self.replica.keys(WallMs(0));
         assert_eq!(keys.len(), keys.iter().count(), "(11) keys");
         for (_, state) in self.origins.iter() {
@@ -46,8 +46,8 @@ impl State {
         }
     }
 
-    fn check_lists(&self) {
-        let is_gone = |(ix, _): &(OriginIx, &OriginState)| self.origins.standing(*ix) == Standing::Gone;
+    fn check_cached_indexes(&self) {
+        let is_gone = |(ix, _): &(OriginIx, &OriginState)| self.origins.status(*ix) == OriginStatus::Gone;
         let gone: Vec<Origin> = self.origins.iter().filter(is_gone).map(|(_, state)| state.origin).collect();
         assert_eq!(self.origins.gone().map(|(origin, _)| origin).collect::<Vec<_>>(), gone, "(8) Gone");
         let has_written = |(_, state): &(OriginIx, &OriginState)| state.applied > 0;
@@ -55,77 +55,77 @@ impl State {
         assert_eq!(self.origins.written().map(|(ix, _)| ix).collect::<Vec<_>>(), written, "(8) written");
         let ready = self.peers.iter().filter(|(_, peer)| peer.ready).map(|(origin, _)| *origin).collect();
         assert_eq!(self.readiness.ready_peers, ready, "(8) ready");
-        assert!(self.closed || self.is_view_noticed(), "(9)");
+        assert!(self.closed || self.is_view_current(), "(9)");
     }
 
-    fn check_entry(&self, key: &Blob, entry: &Entry) {
-        assert!(!entry.is_empty(), "(2) {key:?} is stored without an entry");
-        for (member, tags) in entry.set().into_iter().flat_map(|set| set.rows.iter()) {
+    fn check_key_state(&self, key: &Blob, key_state: &KeyState) {
+        assert!(!key_state.is_empty(), "(2) {key:?} is stored without an entry");
+        for (member, tags) in key_state.set().into_iter().flat_map(|set| set.entries.iter()) {
             assert!(!tags.is_empty(), "(2) member {member:?}");
         }
-        if let Some(set) = entry.set() {
+        if let Some(set) = key_state.set() {
             // Reading fills the cache, so the next check detects a missing invalidation.
             let members: Vec<_> = set.iter(&self.origins).map(Blob::to_bytes).collect();
             assert_eq!(set.list(&self.origins), members, "(6) {key:?}");
         }
-        self.check_lengths(key, entry);
-        self.check_summary(key, entry.string());
-        for (field, register) in entry.hash().into_iter().flat_map(|hash| hash.rows.iter()) {
+        self.check_lengths(key, key_state);
+        self.check_summary(key, key_state.string());
+        for (field, register) in key_state.hash().into_iter().flat_map(|hash| hash.registers.iter()) {
             assert!(!register.is_empty(), "(2) field {field:?}");
             self.check_summary(key, register);
-            for row in register.rows.iter() {
+            for row in register.entries.iter() {
                 if let Content::Count(count) = row.content() {
                     assert!(count.erased_through < row.tag.seq, "(4) {key:?} {field:?} {row:?}");
                 }
             }
         }
-        assert!(entry.list().is_none_or(|list| !list.is_empty()), "(2) the list of {key:?}");
-        for (name, element) in entry.list().into_iter().flat_map(|list| &list.elements) {
+        assert!(key_state.list().is_none_or(|list| !list.is_empty()), "(2) the list of {key:?}");
+        for (name, element) in key_state.list().into_iter().flat_map(|list| &list.elements) {
             assert_eq!(self.origins.name(element.origin), name.origin, "(5) {name:?}");
         }
     }
 
-    fn check_lengths(&self, key: &Blob, entry: &Entry) {
+    fn check_lengths(&self, key: &Blob, key_state: &KeyState) {
         let authors = &self.origins;
-        if let Some(set) = entry.set() {
+        if let Some(set) = key_state.set() {
             assert_eq!(set.len(authors), set.iter(authors).count(), "(11) {key:?}");
         }
-        if let Some(hash) = entry.hash() {
-            let visible = hash.rows.values().filter_map(|register| register.view(authors));
+        if let Some(hash) = key_state.hash() {
+            let visible = hash.registers.values().filter_map(|register| register.view(authors));
             assert_eq!(hash.len(authors), visible.count(), "(11) {key:?}");
         }
-        if let Some(list) = entry.list() {
+        if let Some(list) = key_state.list() {
             assert_eq!(list.len(authors), list.iter(authors).count(), "(11) {key:?}");
         }
     }
 
     /// Reading fills the summary cache, so the next check detects a missing invalidation.
     fn check_summary(&self, key: &Blob, register: &Register) {
-        assert_eq!(register.view(&self.origins), register.look(&self.origins), "(10) {key:?}");
+        assert_eq!(register.view(&self.origins), register.compute_view(&self.origins), "(10) {key:?}");
         let expiry = register.winner(&self.origins, |_| true).map(|(tag, _, expiry)| (tag.origin, expiry));
         assert_eq!(register.expiry(&self.origins), expiry, "(10) {key:?}");
     }
 
-    fn check_ledger(&self, book: &Ledger) {
+    fn check_ledger(&self, expected: &Ledger) {
         let ledger = &self.keyspace.ledger;
-        assert_eq!(ledger.rows(), book.rows(), "(1) rows");
-        assert_eq!(ledger.bytes(), book.bytes(), "(1) bytes");
-        assert_eq!(ledger.owned(), book.owned(), "(1) owned rows");
+        assert_eq!(ledger.entries(), expected.entries(), "(1) rows");
+        assert_eq!(ledger.bytes(), expected.bytes(), "(1) bytes");
+        assert_eq!(ledger.owned(), expected.owned(), "(1) owned rows");
         for ix in indices(&self.origins) {
-            assert_eq!(ledger.rows_of(ix), book.rows_of(ix), "(1) rows of {ix:?}");
+            assert_eq!(ledger.entries_of(ix), expected.entries_of(ix), "(1) rows of {ix:?}");
         }
     }
 
-    fn check_indices(&self, book: &Ledger) {
+    fn check_indices(&self, expected: &Ledger) {
         for ix in indices(&self.origins) {
-            let is_named = book.rows_of(ix) > 0
-                || self.keyspace.spent.names(ix)
-                || self.doomed.contains(&ix)
-                || self.arriving.is_blocked(ix)
+            let is_referenced = expected.entries_of(ix) > 0
+                || self.keyspace.tombstones.references(ix)
+                || self.pending_purge.contains(&ix)
+                || self.incoming.is_blocked(ix)
                 || self.early_erasures.iter().any(|erasure| erasure.author == ix)
                 || self.peers.values().any(|peer| peer.link.repairs.iter().any(|repair| repair.origin == ix))
                 || self.me == ix;
-            assert!(!is_named || self.origins.author(self.origins.name(ix)) == Some(ix), "(7) {ix:?}");
+            assert!(!is_referenced || self.origins.find_author(self.origins.name(ix)) == Some(ix), "(7) {ix:?}");
         }
     }
 }
@@ -135,23 +135,23 @@ fn indices(origins: &Origins) -> impl Iterator<Item = OriginIx> {
 }
 
 /// Adds all entries of a key to a ledger.
-fn enter(book: &mut Ledger, key: &Blob, entry: &Entry) {
-    book.key_added(key);
-    book.cost_changed(0, cost::of_containers(entry));
-    enter_register(book, key, None, entry.string());
-    for (member, tags) in entry.set().into_iter().flat_map(|set| set.rows.iter()) {
-        tags.iter().for_each(|tag| book.added(key, Slot::Member(member), tag, 0));
+fn add_to_ledger(expected: &mut Ledger, key: &Blob, key_state: &KeyState) {
+    expected.key_added(key);
+    expected.cost_changed(0, cost::of_containers(key_state));
+    add_register_to_ledger(expected, key, None, key_state.string());
+    for (member, tags) in key_state.set().into_iter().flat_map(|set| set.entries.iter()) {
+        tags.iter().for_each(|tag| expected.entry_added(key, Slot::Member(member), tag, 0));
     }
-    for (field, register) in entry.hash().into_iter().flat_map(|hash| hash.rows.iter()) {
-        enter_register(book, key, Some(field), register);
+    for (field, register) in key_state.hash().into_iter().flat_map(|hash| hash.registers.iter()) {
+        add_register_to_ledger(expected, key, Some(field), register);
     }
-    for (name, element) in entry.list().into_iter().flat_map(|list| &list.elements) {
-        book.added(key, Slot::Element(name), &element.tag(name), element.value.len());
+    for (name, element) in key_state.list().into_iter().flat_map(|list| &list.elements) {
+        expected.entry_added(key, Slot::Element(name), &element.tag(name), element.value.len());
     }
-    entry.expiry().iter().for_each(|row| book.added(key, Slot::Expiry, &row.tag, 0));
+    key_state.expiry().iter().for_each(|entry| expected.entry_added(key, Slot::Expiry, &entry.tag, 0));
 }
 
-fn enter_register(book: &mut Ledger, key: &Blob, field: Option<&[u8]>, register: &Register) {
-    let mut desk = Desk { key, field, ledger: book, spent: None };
-    register.rows.iter().for_each(|row| desk.added(row));
+fn add_register_to_ledger(expected: &mut Ledger, key: &Blob, field: Option<&[u8]>, register: &Register) {
+    let mut desk = RegisterContext { key, field, ledger: expected, tombstones: None };
+    register.entries.iter().for_each(|entry| desk.entry_added(entry));
 }

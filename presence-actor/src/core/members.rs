@@ -6,8 +6,8 @@ use headcount_cluster::{ClusterEvent, GoneReason, Member, Origin, WallMs};
 use super::State;
 use super::event::StateEvent;
 use super::peer::FIRST_LINK_ROUNDS;
-use crate::limits::SPENT_HOLD;
-use crate::store::authors::Standing;
+use crate::limits::TOMBSTONE_RETENTION;
+use crate::store::authors::OriginStatus;
 use crate::wire::Frame;
 
 impl State {
@@ -18,18 +18,18 @@ impl State {
             ClusterEvent::MemberDown(member) => self.handle_member_down(member, now),
             ClusterEvent::MemberGone(member, reason) => self.handle_member_gone(member, *reason, now),
             ClusterEvent::LinkUp { peer, link } => self.handle_link_up(peer, link.version()),
-            ClusterEvent::LinkDown { peer, is_goodbye, .. } => {
-                if !is_goodbye {
-                    self.miss_messages_of(peer.origin());
+            ClusterEvent::LinkDown { peer, is_graceful, .. } => {
+                if !is_graceful {
+                    self.record_broken_link(peer.origin());
                 }
                 self.handle_link_down(peer.origin(), now);
             }
-            ClusterEvent::LeftOut(origins) => {
-                self.homed.left_out.clone_from(origins);
-                self.view_changed();
+            ClusterEvent::Excluded(origins) => {
+                self.atomic.excluded.clone_from(origins);
+                self.invalidate_view();
             }
             ClusterEvent::Reincarnated { new, .. } => self.handle_reincarnated(new, now),
-            ClusterEvent::SeedsTried { answered } => self.handle_seeds_tried(*answered),
+            ClusterEvent::SeedsTried { accepted } => self.handle_seeds_tried(*accepted),
             ClusterEvent::ClockCompared => self.handle_clock_compared(now),
             ClusterEvent::Refused => self.handle_refused(),
             ClusterEvent::Alone { tried } => self.handle_alone(tried.clone()),
@@ -44,16 +44,16 @@ impl State {
             self.events.push_back(StateEvent::DeclareGone(member.origin(), GoneReason::Reported));
             return;
         }
-        let ix = self.replica.meet(member);
-        self.replica.origins.get_mut(ix).member = true;
-        self.homed.missing.remove(&member.node);
-        self.replica.change_standing(ix, Standing::Up, now);
+        let ix = self.replica.add_peer(member);
+        self.replica.origins.get_mut(ix).is_member = true;
+        self.atomic.timed_out.remove(&member.node);
+        self.replica.change_status(ix, OriginStatus::Up, now);
         let peer = self.peers.get_or_add(member);
         if !peer.up {
             peer.up = true;
-            peer.link.awaited_until = self.replica.life.round() + FIRST_LINK_ROUNDS;
+            peer.link.connect_deadline = self.replica.uptime.round() + FIRST_LINK_ROUNDS;
         }
-        self.homed_member_changed();
+        self.atomic_member_changed();
         self.update_readiness();
     }
 
@@ -63,14 +63,14 @@ impl State {
             // Keep its subscriptions: they are resent only on a new link, and the current link may survive.
             peer.up = false;
         }
-        self.direct.lose(member.origin());
+        self.direct.record_loss(member.origin());
         if let Some(ix) = self.origins.find(member.origin())
-            && self.origins.standing(ix) == Standing::Up
+            && self.origins.status(ix) == OriginStatus::Up
         {
             self.suspicions += 1;
-            self.replica.change_standing(ix, Standing::Hidden { since: self.life.age() }, now);
+            self.replica.change_status(ix, OriginStatus::Hidden { since: self.uptime.uptime() }, now);
         }
-        self.homed_member_changed();
+        self.atomic_member_changed();
         self.update_readiness();
     }
 
@@ -81,38 +81,38 @@ impl State {
 
     /// Permanently drops an origin's ephemeral entries and notifies peers.
     pub(crate) fn declare_gone(&mut self, origin: Origin, reason: GoneReason, now: WallMs) {
-        if self.give_up(origin, reason, now) {
-            self.tell_gone(&[origin], reason);
+        if self.mark_gone(origin, reason, now) {
+            self.broadcast_gone(&[origin], reason);
             self.update_readiness();
         }
     }
 
     /// Permanently drops an origin's ephemeral entries. Returns `false` if it is this node or was already Gone.
-    pub(crate) fn give_up(&mut self, origin: Origin, reason: GoneReason, now: WallMs) -> bool {
+    pub(crate) fn mark_gone(&mut self, origin: Origin, reason: GoneReason, now: WallMs) -> bool {
         if origin == self.origin() || self.origins.is_gone(origin) {
             return false;
         }
         let ix = self.replica.intern(origin);
         if reason == GoneReason::GraceOver {
             let node = self.peers.get(&origin).map(|peer| peer.member.node.clone());
-            self.homed.missing.extend(node.map(|node| (node, self.life.age())));
-            if !self.is_held_for(origin) {
-                self.hold(origin, SPENT_HOLD);
+            self.atomic.timed_out.extend(node.map(|node| (node, self.uptime.uptime())));
+            if !self.is_gc_held_for(origin) {
+                self.hold_gc(origin, TOMBSTONE_RETENTION);
             }
         }
         if reason == GoneReason::Left {
-            self.take_over_from(origin, now);
+            self.take_over_persistence(origin, now);
         }
-        self.note_voter_gone(origin, reason);
-        self.replica.doom(ix, now);
+        self.record_voter_gone(origin, reason);
+        self.replica.schedule_purge(ix, now);
         let was_peer = self.peers.contains_key(&origin);
         self.forget_peer(origin);
         if was_peer {
-            self.attend_keepers(now);
+            self.update_persistent_nodes(now);
         }
-        self.drop_answers(origin);
-        self.view_changed();
-        self.homed_peer_changed(origin, now);
+        self.drop_replies(origin);
+        self.invalidate_view();
+        self.atomic_link_changed(origin, now);
         self.notices.forget(origin);
         true
     }
@@ -121,24 +121,24 @@ impl State {
     pub fn handle_reincarnated(&mut self, member: &Member, now: WallMs) {
         let old = self.origin();
         self.replica.reincarnate(member.origin(), now);
-        self.view_changed();
-        self.forsake_calls(old, now);
+        self.invalidate_view();
+        self.abandon_calls(old, now);
         for peer in self.peers.values_mut() {
             // Acknowledgements and cursors refer to the old origin's stream.
             peer.applied = 0;
             peer.link.cursor = None;
         }
-        self.heard_by_somebody = 0;
+        self.max_acked = 0;
     }
 
     /// Whether more than half of the members are Up, this node included.
-    pub fn sees_most(&self) -> bool {
+    pub fn sees_majority(&self) -> bool {
         2 * self.peers.values().filter(|peer| peer.up).count() >= self.peers.len()
     }
 
     /// Notifies peers that these origins are Gone.
-    pub(crate) fn tell_gone(&mut self, origins: &[Origin], reason: GoneReason) {
-        let gone = origins.iter().map(|origin| (*origin, self.held_ms(*origin))).collect();
+    pub(crate) fn broadcast_gone(&mut self, origins: &[Origin], reason: GoneReason) {
+        let gone = origins.iter().map(|origin| (*origin, self.gc_hold_ms(*origin))).collect();
         // A node of version 0.1.0 would not understand the frame.
         let reason = if reason == GoneReason::WrittenOff { GoneReason::Left } else { reason };
         self.broadcast(&Frame::Gone { gone, reason });
@@ -149,7 +149,7 @@ impl State {
         let bytes = crate::wire::encode(frame);
         for peer in self.peers.values_mut().filter(|peer| peer.is_linked()) {
             peer.outbox.send_encoded(bytes.clone());
-            self.output = true;
+            self.has_output = true;
         }
     }
 }

@@ -6,14 +6,14 @@
 //!
 //! - `replica/`: the data and its commands. A [`Replica`] cannot access any other part
 //! - `topics/`: pub/sub, and direct messages to single nodes
-//! - `homed/`: atomic commands, which run on a key's home node
+//! - `atomic/`: atomic commands, which run on a key's home node
 //! - `peer/`: replication, anti-entropy, snapshots and readiness
 //! - `disk/`: writing and restoring the data file
 //! - [`State`]: the type that combines them
 
+pub(crate) mod atomic;
 mod disk;
 mod event;
-pub(crate) mod homed;
 mod invariants;
 mod members;
 pub(crate) mod notices;
@@ -34,35 +34,35 @@ use headcount_cluster::{Member, NodeId, Origin, WallMs};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
-use self::disk::Disk;
+use self::atomic::AtomicState;
+use self::disk::DiskState;
 pub use self::disk::{Checkpoint, Restore};
 pub use self::event::StateEvent;
-use self::homed::Homed;
 use self::notices::Notices;
+use self::peer::acks::DelayedAcks;
 use self::peer::comparison::Comparison;
-use self::peer::confirmations::Confirmations;
-pub use self::peer::fleet::Shortfall;
-use self::peer::forgetting::Forgetting;
-use self::peer::load::Loading;
-use self::peer::peers::Peers;
+use self::peer::origin_gc::OriginGc;
+use self::peer::peer_table::PeerTable;
 use self::peer::pulls::Pulls;
 use self::peer::readiness::Readiness;
-use self::peer::receive::Arriving;
-use self::replica::inspect::{Inspected, Most};
-pub use self::replica::{KEEPERS_KEY, Replica};
+use self::peer::receive::IncomingOps;
+use self::peer::snapshot_load::SnapshotLoader;
+pub use self::peer::startup_quorum::QuorumShortfall;
+use self::replica::inspect::{InspectLimits, KeyInfo};
+pub use self::replica::{PERSISTENT_NODES_KEY, Replica};
 use self::time::ClockCheck;
-use self::topics::early::Early;
+use self::topics::causal_buffer::CausalBuffer;
 use self::topics::gaps::Gaps;
 pub use self::write_mark::WriteMark;
-use crate::busiest::Busiest;
+use crate::batch_sizes::BatchSizes;
 use crate::dot::Owner;
+use crate::hot_names::HotNames;
 pub use crate::journal::Journal;
 use crate::limits::Limits;
 use crate::op::Action;
-use crate::portions::Portions;
-use crate::pubsub::direct::Direct;
-use crate::pubsub::interest::Interest;
-use crate::pubsub::topics::{Family, Topics};
+use crate::pubsub::direct::DirectTopics;
+use crate::pubsub::interest::PeerInterest;
+use crate::pubsub::topics::{HandleId, Topics};
 use crate::stats::Stats;
 
 /// The complete state of one node.
@@ -70,38 +70,38 @@ use crate::stats::Stats;
 pub struct State {
     /// The data, and the commands on it.
     pub replica: Replica,
-    portions: Portions,
+    batch_sizes: BatchSizes,
     suspicions: u64,
     topics: Topics,
-    interest: Interest,
-    direct: Direct,
+    interest: PeerInterest,
+    direct: DirectTopics,
     interest_version: u64,
-    homed: Homed,
-    peers: Peers,
+    atomic: AtomicState,
+    peers: PeerTable,
     /// The last local operation that any peer has acknowledged. That peer may be Gone by now.
-    heard_by_somebody: u64,
-    forgetting: Forgetting,
+    max_acked: u64,
+    origin_gc: OriginGc,
     pulls: Pulls,
-    arriving: Arriving,
+    incoming: IncomingOps,
     /// Messages that arrived before the writes that preceded them.
-    early: Early,
-    loading: Loading,
+    causal_buffer: CausalBuffer,
+    snapshot_loader: SnapshotLoader,
     comparison: Comparison,
     readiness: Readiness,
     clock_check: ClockCheck,
-    disk: Disk,
+    disk: DiskState,
     gaps: Gaps,
     events: VecDeque<StateEvent>,
     /// Whether something may be waiting to be sent.
-    output: bool,
-    /// A peer with a queued call or message. A second such peer sets `output`.
-    addressee: Option<Origin>,
-    confirmations: Confirmations,
+    has_output: bool,
+    /// A peer with a queued call or message. A second such peer sets `has_output`.
+    sole_recipient: Option<Origin>,
+    acks: DelayedAcks,
     rng: SmallRng,
     stats: Stats,
     notices: Notices,
     /// Counts only messages published on this node, so that the numbers of several nodes can be summed.
-    busiest_topics: Busiest,
+    hot_topics: HotNames,
 }
 
 /// Gives every part read access to the replica. Writes must go through `self.replica` explicitly.
@@ -129,32 +129,32 @@ impl State {
         Self {
             replica: Replica::new(origin, node, limits, now, seed),
             suspicions: 0,
-            portions: Portions::default(),
+            batch_sizes: BatchSizes::default(),
             topics: Topics::new(seed),
-            interest: Interest::new(seed),
-            direct: Direct::default(),
+            interest: PeerInterest::new(seed),
+            direct: DirectTopics::default(),
             interest_version: 0,
-            homed: Homed::default(),
-            peers: Peers::default(),
-            heard_by_somebody: 0,
-            forgetting: Forgetting::default(),
-            arriving: Arriving::default(),
-            early: Early::default(),
-            loading: Loading::default(),
+            atomic: AtomicState::default(),
+            peers: PeerTable::default(),
+            max_acked: 0,
+            origin_gc: OriginGc::default(),
+            incoming: IncomingOps::default(),
+            causal_buffer: CausalBuffer::default(),
+            snapshot_loader: SnapshotLoader::default(),
             comparison: Comparison::default(),
             pulls: Pulls::default(),
             readiness: Readiness::default(),
             clock_check: ClockCheck::default(),
-            disk: Disk::default(),
+            disk: DiskState::default(),
             gaps: Gaps::default(),
             events: VecDeque::new(),
-            output: false,
-            addressee: None,
-            confirmations: Confirmations::default(),
+            has_output: false,
+            sole_recipient: None,
+            acks: DelayedAcks::default(),
             rng: SmallRng::seed_from_u64(seed),
             stats: Stats::default(),
             notices: Notices::default(),
-            busiest_topics: Busiest::default(),
+            hot_topics: HotNames::default(),
         }
     }
 
@@ -171,42 +171,43 @@ impl State {
 
     /// Returns whether there may be something to send, and clears that flag.
     pub fn take_output(&mut self) -> bool {
-        self.tell_peers_of_writes();
-        std::mem::take(&mut self.output) | self.addressee.take().is_some()
+        self.mark_peers_after_write();
+        std::mem::take(&mut self.has_output) | self.sole_recipient.take().is_some()
     }
 
     /// Takes the peer for which the last input queued a frame, if it is the only such peer and nothing else is queued
     /// for it. The caller must send the frame.
-    pub(crate) fn take_addressee(&mut self) -> Option<Origin> {
-        self.addressee.take_if(|to| !self.output && self.peers.get(to).is_some_and(|peer| peer.outbox.len() == 1))
+    pub(crate) fn take_sole_recipient(&mut self) -> Option<Origin> {
+        self.sole_recipient
+            .take_if(|to| !self.has_output && self.peers.get(to).is_some_and(|peer| peer.outbox.len() == 1))
     }
 
-    fn tell_peers_of_writes(&mut self) {
+    fn mark_peers_after_write(&mut self) {
         if std::mem::take(&mut self.replica.has_logged) {
-            self.peers.touch_all();
-            self.output = true;
+            self.peers.mark_all_dirty();
+            self.has_output = true;
         }
     }
 
     /// Describes the visible contents of a key. Returns `None` if the key does not exist.
-    pub fn inspect(&self, key: &[u8], most: Most, now: WallMs) -> Option<Inspected> {
-        self.look_at(key, self.home_of(key), most, now)
+    pub fn inspect(&self, key: &[u8], limit: InspectLimits, now: WallMs) -> Option<KeyInfo> {
+        self.describe_key(key, self.home_of(key), limit, now)
     }
 
     /// The keys that this node recently wrote most and the topics that it published to most, each with its approximate
     /// rate per second.
-    pub fn busiest(&self, most: usize) -> [Vec<(Bytes, f64)>; 2] {
-        [&self.busiest_keys, &self.busiest_topics].map(|busiest| busiest.first(most, self.limits.gossip_interval))
+    pub fn hottest(&self, limit: usize) -> [Vec<(Bytes, f64)>; 2] {
+        [&self.hot_keys, &self.hot_topics].map(|hot| hot.top(limit, self.limits.gossip_interval))
     }
 
     /// Whether a snapshot is being loaded. Its entries become visible before the version vector covers them.
     pub fn is_loading(&self) -> bool {
-        self.loading.is_under_way()
+        self.snapshot_loader.is_active()
     }
 
     /// Allocates the identifier of a new handle family.
-    pub(crate) fn open_family(&mut self) -> Family {
-        self.topics.open_family()
+    pub(crate) fn open_family(&mut self) -> HandleId {
+        self.topics.next_handle_id()
     }
 
     /// Ends a session and removes its entries and subscriptions on all nodes.
@@ -225,45 +226,45 @@ impl State {
     /// Closes the node: all further commands fail and subscriptions end. Entries are left unchanged.
     pub fn close(&mut self) {
         self.replica.closed = true;
-        self.await_confirmations();
+        self.request_acks();
         self.topics.close();
-        self.close_homed();
+        self.close_atomic();
         self.replica.keyspace.watches.close();
     }
 
     /// Takes data that is expensive to drop. The caller should drop it where that blocks nothing else.
-    pub fn take_litter(&mut self) -> Option<impl Send + use<>> {
-        self.loading.take_litter()
+    pub fn take_deferred_drop(&mut self) -> Option<impl Send + use<>> {
+        self.snapshot_loader.take_deferred_drop()
     }
 
     /// Does one bounded slice of background work. Returns whether more remains.
     pub fn work(&mut self, now: WallMs) -> bool {
-        self.work_on_rest(now);
-        self.replica.drop_doomed(self.portions.slice_rows);
+        self.work_on_backlog(now);
+        self.replica.purge_gone_entries(self.batch_sizes.slice_entries);
         self.merge_slice(now);
-        self.replica.tell_watchers(None, now);
+        self.replica.notify_watchers(None, now);
         self.handle_time(now);
-        self.settle(now);
-        let due = self.keyspace.deadlines.is_due(now) || self.homed_has_work(now);
-        due || self.has_rest() || !self.doomed.is_empty() || self.loading.is_merging()
+        self.drive_atomic(now);
+        let due = self.keyspace.deadlines.is_due(now) || self.has_atomic_work(now);
+        due || self.has_backlog() || !self.pending_purge.is_empty() || self.snapshot_loader.is_merging()
     }
 
     /// Returns the node's metrics.
     pub fn stats(&self) -> Stats {
         let mine = self.origins.get(self.me);
-        let mut owned_rows: Vec<(Origin, usize)> = vec![(mine.origin, 0)];
-        for (ix, places) in self.keyspace.ledger.owned_by_origin() {
+        let mut owned_entries: Vec<(Origin, usize)> = vec![(mine.origin, 0)];
+        for (ix, slots) in self.keyspace.ledger.owned_by_origin() {
             match self.origins.name(ix) {
-                origin if ix == self.me => owned_rows[0] = (origin, places),
-                origin => owned_rows.push((origin, places)),
+                origin if ix == self.me => owned_entries[0] = (origin, slots),
+                origin => owned_entries.push((origin, slots)),
             }
         }
         Stats {
             keys: self.keyspace.keys.len(),
-            rows: self.keyspace.ledger.rows(),
+            rows: self.keyspace.ledger.entries(),
             memory_bytes: self.keyspace.ledger.bytes_with_indexes(),
             memory_limit: self.limits.max_memory_bytes,
-            owned_rows,
+            owned_rows: owned_entries,
             type_conflicts: self.keyspace.type_conflicts(),
             origins: self.origins.len(),
             subscriptions: self.topics.count(),
@@ -271,10 +272,10 @@ impl State {
             watches: self.keyspace.watches.count(),
             oplog_bytes: self.origins.iter().map(|(_, state)| state.log.bytes()).sum(),
             queued_bytes: self.peers.values().map(|peer| peer.outbox.message_bytes()).max().unwrap_or(0),
-            unconfirmed_ops: self.unconfirmed(),
-            disk_behind_seconds: self.disk_behind().as_secs(),
-            disks_absent: self.absent_keepers().len(),
-            counter_tombstones: self.keyspace.spent.len(),
+            unconfirmed_ops: self.unacked_ops(),
+            disk_behind_seconds: self.disk_lag().as_secs(),
+            disks_absent: self.absent_persistent_nodes().len(),
+            counter_tombstones: self.keyspace.tombstones.len(),
             local_ops: self.local_ops,
             changes_missed: self.changes_missed,
             ..self.stats.clone()

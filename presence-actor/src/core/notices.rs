@@ -1,19 +1,19 @@
 //! Operator notifications about crossed thresholds, checked once per gossip round.
 //!
 //! Each condition is reported only when it changes, so the log shows when it began and ended. This module enforces
-//! nothing: commands are rejected where they are validated, and [`homed`](crate::core::homed) decides when a home node
+//! nothing: commands are rejected where they are validated, and [`atomic`](crate::core::atomic) decides when a home node
 //! may serve.
 
 use std::collections::BTreeMap;
 
 use headcount_cluster::{NodeId, Origin, WallMs};
 
-use super::homed::quorum::Quorum;
-use super::{Shortfall, State, StateEvent};
+use super::atomic::quorum::Quorum;
+use super::{QuorumShortfall, State, StateEvent};
 
 /// Percentages of `max_memory_bytes` at which the low-memory warning starts and ends.
-const SHORT_FROM: usize = 80;
-const SHORT_UNTIL: usize = 70;
+const LOW_MEMORY_START_PERCENT: usize = 80;
+const LOW_MEMORY_END_PERCENT: usize = 70;
 
 /// Gossip rounds after which a joining node reports which nodes it is waiting for. One second at the default interval.
 const JOINING_ROUNDS: u64 = 5;
@@ -23,16 +23,16 @@ const JOINING_ROUNDS: u64 = 5;
 const UNLINKED_ROUNDS: u64 = 25;
 
 /// Minimum interval between warnings that the same peer's clock is ahead.
-const CLOCK_AHEAD_AGAIN_MS: u64 = 5 * 60 * 1000;
+const CLOCK_WARNING_INTERVAL_MS: u64 = 5 * 60 * 1000;
 
 /// A node's memory use relative to `max_memory_bytes`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Memory {
+pub enum MemoryPressure {
     /// Memory use is below the warning threshold.
     #[default]
-    Roomy,
+    Normal,
     /// Memory use has reached 80% of the limit and has not yet fallen below 70%.
-    Short,
+    High,
     /// The limit is exceeded. Writes that may add data fail.
     Full,
 }
@@ -40,99 +40,103 @@ pub enum Memory {
 /// The conditions that were last reported.
 #[derive(Debug, Default)]
 pub(crate) struct Notices {
-    memory: Memory,
+    memory: MemoryPressure,
     lacks_majority: bool,
     joining: bool,
     unlinked: bool,
-    shortfall: Option<Shortfall>,
-    absent_keepers: Vec<NodeId>,
+    shortfall: Option<QuorumShortfall>,
+    absent_persistent_nodes: Vec<NodeId>,
     /// When each peer's clock was last reported to be ahead.
-    fast_clocks: BTreeMap<Origin, WallMs>,
+    clock_warned_at: BTreeMap<Origin, WallMs>,
 }
 
 impl Notices {
     /// Whether to warn that a peer's clock is ahead. Rate-limited per peer.
-    pub(super) fn is_clock_to_be_told(&mut self, peer: Origin, now: WallMs) -> bool {
-        let is_due = self.fast_clocks.get(&peer).is_none_or(|told| now.since_ms(*told) >= CLOCK_AHEAD_AGAIN_MS);
+    pub(super) fn should_warn_of_clock(&mut self, peer: Origin, now: WallMs) -> bool {
+        let is_due = self
+            .clock_warned_at
+            .get(&peer)
+            .is_none_or(|warned_at| now.since_ms(*warned_at) >= CLOCK_WARNING_INTERVAL_MS);
         if is_due {
-            self.fast_clocks.insert(peer, now);
+            self.clock_warned_at.insert(peer, now);
         }
         is_due
     }
 
     pub(super) fn forget(&mut self, peer: Origin) {
-        self.fast_clocks.remove(&peer);
+        self.clock_warned_at.remove(&peer);
     }
 }
 
 impl State {
     /// Reports what has changed since the last round.
-    pub(crate) fn notice(&mut self) {
-        self.notice_memory();
-        self.notice_majority();
-        self.notice_joining();
-        self.notice_unlinked();
-        self.notice_shortfall();
-        self.notice_keepers();
+    pub(crate) fn report_changes(&mut self) {
+        self.report_memory();
+        self.report_majority();
+        self.report_joining();
+        self.report_unlinked();
+        self.report_shortfall();
+        self.report_persistent_nodes();
     }
 
-    fn notice_keepers(&mut self) {
-        let absent = self.absent_keepers();
-        let is_long = self.keepers_absent_for() >= self.limits.gossip_interval * UNLINKED_ROUNDS as u32;
-        if absent != self.notices.absent_keepers && (absent.is_empty() || is_long && self.readiness.is_ready()) {
-            self.notices.absent_keepers.clone_from(&absent);
-            self.events.push_back(StateEvent::KeepersAbsent(absent));
+    fn report_persistent_nodes(&mut self) {
+        let absent = self.absent_persistent_nodes();
+        let is_long = self.persistent_absence() >= self.limits.gossip_interval * UNLINKED_ROUNDS as u32;
+        if absent != self.notices.absent_persistent_nodes && (absent.is_empty() || is_long && self.readiness.is_ready())
+        {
+            self.notices.absent_persistent_nodes.clone_from(&absent);
+            self.events.push_back(StateEvent::PersistentNodesAbsent(absent));
         }
     }
 
-    fn notice_shortfall(&mut self) {
-        let shortfall = self.shortfall().filter(|_| self.life.round() >= UNLINKED_ROUNDS);
+    fn report_shortfall(&mut self) {
+        let shortfall = self.quorum_shortfall().filter(|_| self.uptime.round() >= UNLINKED_ROUNDS);
         if std::mem::replace(&mut self.notices.shortfall, shortfall) != shortfall {
-            self.events.extend(shortfall.map(StateEvent::WaitsForFleet));
+            self.events.extend(shortfall.map(StateEvent::AwaitingStartupQuorum));
         }
     }
 
-    fn notice_memory(&mut self) {
+    fn report_memory(&mut self) {
         let (used, limit) = (self.keyspace.ledger.bytes_with_indexes(), self.limits.max_memory_bytes);
         let is_over = |per_cent: usize| used / 100 >= limit / 100 * per_cent / 100;
         let memory = match self.notices.memory {
-            _ if used > limit => Memory::Full,
-            Memory::Roomy if is_over(SHORT_FROM) => Memory::Short,
-            Memory::Short | Memory::Full if is_over(SHORT_UNTIL) => Memory::Short,
-            Memory::Roomy | Memory::Short | Memory::Full => Memory::Roomy,
+            _ if used > limit => MemoryPressure::Full,
+            MemoryPressure::Normal if is_over(LOW_MEMORY_START_PERCENT) => MemoryPressure::High,
+            MemoryPressure::High | MemoryPressure::Full if is_over(LOW_MEMORY_END_PERCENT) => MemoryPressure::High,
+            MemoryPressure::Normal | MemoryPressure::High | MemoryPressure::Full => MemoryPressure::Normal,
         };
         if std::mem::replace(&mut self.notices.memory, memory) != memory {
             self.events.push_back(StateEvent::Memory { memory, used, limit });
         }
     }
 
-    fn notice_majority(&mut self) {
-        let lacks = self.check_majority().is_err();
-        if std::mem::replace(&mut self.notices.lacks_majority, lacks) != lacks {
-            let Quorum { of, of_voters, .. } = self.quorum(|_, peer| peer.up);
-            let (absent, behind) = self.lacking();
-            self.events.push_back(StateEvent::Majority { lacks, of, of_voters, absent, behind });
+    fn report_majority(&mut self) {
+        let is_lost = self.check_majority().is_err();
+        if std::mem::replace(&mut self.notices.lacks_majority, is_lost) != is_lost {
+            let Quorum { total, voters_only, .. } = self.quorum(|_, peer| peer.up);
+            let (absent, behind) = self.missing_voters();
+            self.events.push_back(StateEvent::Majority { is_lost, total, voters_only, absent, behind });
         }
     }
 
-    fn notice_joining(&mut self) {
-        if self.life.round() < JOINING_ROUNDS || self.notices.joining || self.readiness.is_ready() {
+    fn report_joining(&mut self) {
+        if self.uptime.round() < JOINING_ROUNDS || self.notices.joining || self.readiness.is_ready() {
             return;
         }
-        let waits_for: Vec<NodeId> = self.not_met().cloned().collect();
-        if !waits_for.is_empty() {
+        let waiting_for: Vec<NodeId> = self.uncontacted_nodes().cloned().collect();
+        if !waiting_for.is_empty() {
             self.notices.joining = true;
-            self.events.push_back(StateEvent::StillJoining { waits_for });
+            self.events.push_back(StateEvent::StillJoining { waiting_for });
         }
     }
 
     /// Only one of two nodes opens their link and reports failures. Without this notice, the other would stay unready
     /// and log nothing.
-    fn notice_unlinked(&mut self) {
-        if self.life.round() < UNLINKED_ROUNDS || self.notices.unlinked || self.readiness.is_ready() {
+    fn report_unlinked(&mut self) {
+        if self.uptime.round() < UNLINKED_ROUNDS || self.notices.unlinked || self.readiness.is_ready() {
             return;
         }
-        let unlinked = self.peers.values().filter(|peer| peer.up && !peer.is_greeted());
+        let unlinked = self.peers.values().filter(|peer| peer.up && !peer.is_established());
         let peers: Vec<NodeId> = unlinked.map(|peer| peer.member.node.clone()).collect();
         if !peers.is_empty() {
             self.notices.unlinked = true;

@@ -2,7 +2,7 @@
 
 use super::State;
 use crate::ack::Ack;
-use crate::answers::Dot;
+use crate::atomic::Dot;
 use crate::error::Result;
 
 impl State {
@@ -12,37 +12,37 @@ impl State {
     }
 
     /// How many peers are known to have an operation.
-    pub(crate) fn peers_that_have(&self, dot: Dot) -> usize {
+    pub(crate) fn count_peers_with(&self, dot: Dot) -> usize {
         self.peers.values().filter(|peer| peer.has(dot)).count()
     }
 
     /// How many peers have applied this node's operations up to `seq`.
-    pub(crate) fn peers_that_confirmed(&self, seq: u64) -> usize {
+    pub(crate) fn count_peers_acked(&self, seq: u64) -> usize {
         self.peers.values().filter(|peer| peer.applied >= seq).count()
     }
 
     /// Whether every ready peer in reach has applied this node's operations up to `seq`.
-    pub(crate) fn has_spread(&self, seq: u64) -> bool {
-        self.peers_in_reach().all(|peer| !peer.ready || peer.applied >= seq)
+    pub(crate) fn is_replicated(&self, seq: u64) -> bool {
+        self.reachable_peers().all(|peer| !peer.ready || peer.applied >= seq)
     }
 
     /// How many local operations the slowest reachable peer has not acknowledged. If no peer is reachable, the slowest
     /// of all peers is used.
-    pub fn unconfirmed(&self) -> u64 {
-        let is_anybody_in_reach = self.peers_in_reach().next().is_some();
-        let counted = self.peers.values().filter(|peer| self.is_in_reach(peer) || !is_anybody_in_reach);
-        let confirmed = counted.map(|peer| peer.applied).min();
-        confirmed.map_or(0, |seq| self.written().saturating_sub(seq))
+    pub fn unacked_ops(&self) -> u64 {
+        let any_reachable = self.reachable_peers().next().is_some();
+        let counted = self.peers.values().filter(|peer| self.is_reachable(peer) || !any_reachable);
+        let acked = counted.map(|peer| peer.applied).min();
+        acked.map_or(0, |seq| self.last_seq().saturating_sub(seq))
     }
 
     /// How many local operations no peer has acknowledged.
-    pub fn unheard(&self) -> u64 {
-        self.written() - self.heard_by_somebody
+    pub fn unreplicated_ops(&self) -> u64 {
+        self.last_seq() - self.max_acked
     }
 
     /// Whether every live peer has acknowledged all operations, all queued frames have been passed to the links, and
     /// the outcomes of this node's atomic commands are known.
     pub fn is_flushed(&self) -> bool {
-        self.unconfirmed() == 0 && self.are_calls_over() && self.peers.values().all(|peer| peer.outbox.is_empty())
+        self.unacked_ops() == 0 && self.is_atomic_drained() && self.peers.values().all(|peer| peer.outbox.is_empty())
     }
 }

@@ -12,19 +12,19 @@ use super::State;
 use super::event::StateEvent;
 use crate::blob::Blob;
 use crate::dot::OriginIx;
-use crate::life::Age;
-use crate::store::authors::Standing;
-use crate::store::entry::Entry;
+use crate::store::authors::OriginStatus;
+use crate::store::key_state::KeyState;
+use crate::uptime::Uptime;
 
 /// How long a node that serves alone from its file waits for a peer, or for time synchronisation after a boot, before
 /// it removes expired keys by its own clock.
-const LONE_CLOCK_WAIT: Duration = Duration::from_mins(1);
+const CLOCK_CHECK_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Whether this node may act on its clock.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum ClockCheck {
     /// The clock was not compared yet.
-    Pending { ready_since: Option<Age> },
+    Pending { ready_since: Option<Uptime> },
     #[default]
     Done,
 }
@@ -38,7 +38,7 @@ impl State {
 
     /// This node's clock was compared with its peers' clocks, and `now` is the corrected time.
     pub(super) fn handle_clock_compared(&mut self, now: WallMs) {
-        self.replica.life.correct_clock(now);
+        self.replica.uptime.correct_clock(now);
         self.end_clock_check();
         self.update_readiness();
     }
@@ -49,17 +49,18 @@ impl State {
     }
 
     /// A node that serves alone has only its own clock. It waits only while it may have keys from a file to lose.
-    fn assume_clock_when_alone(&mut self) {
+    fn trust_clock_if_alone(&mut self) {
         let ClockCheck::Pending { ready_since } = self.clock_check else { return };
         if !self.readiness.is_ready() || self.awaits_clocks() {
             return;
         }
-        let since = ready_since.unwrap_or(self.life.age());
-        if self.journal.is_some() && (self.disk.awaits_files || self.life.age().since(since) < LONE_CLOCK_WAIT) {
+        let since = ready_since.unwrap_or(self.uptime.uptime());
+        if self.journal.is_some() && (self.disk.awaits_files || self.uptime.uptime().since(since) < CLOCK_CHECK_TIMEOUT)
+        {
             self.clock_check = ClockCheck::Pending { ready_since: Some(since) };
         } else {
             self.end_clock_check();
-            self.events.push_back(StateEvent::ClockAssumed);
+            self.events.push_back(StateEvent::ClockTrusted);
         }
     }
 
@@ -70,29 +71,29 @@ impl State {
 
     /// Runs the periodic work of one gossip round.
     pub fn handle_gossip(&mut self, now: WallMs) {
-        self.replica.life.handle_round(now);
-        self.replica.busiest_keys.end_round();
-        self.busiest_topics.end_round();
-        self.tell_gap();
-        self.count_loneliness();
-        self.repair_round();
-        self.end_hold();
-        self.attend_keepers(now);
+        self.replica.uptime.handle_round(now);
+        self.replica.hot_keys.end_round();
+        self.hot_topics.end_round();
+        self.notify_gap();
+        self.count_rounds_alone();
+        self.anti_entropy_round();
+        self.expire_gc_holds();
+        self.update_persistent_nodes(now);
         self.cap_journal();
-        self.prune();
+        self.prune_logs();
         self.forget_origins(now);
-        self.bury_strangers(now);
+        self.expire_unknown_origins(now);
         self.remove_orphans(now);
-        self.homed_gossip(now);
+        self.atomic_round(now);
         self.update_readiness();
-        self.assume_clock_when_alone();
-        self.notice();
+        self.trust_clock_if_alone();
+        self.report_changes();
     }
 
     /// Removes one slice of the expired keys that this node is responsible for.
     pub fn handle_time(&mut self, now: WallMs) {
-        self.replica.tell_expired(now);
-        for _ in 0..self.portions.slice_rows {
+        self.replica.notify_expired(now);
+        for _ in 0..self.batch_sizes.slice_entries {
             let Some(key) = self.replica.keyspace.deadlines.pop_due(now) else { break };
             self.remove_or_wait(key, now);
         }
@@ -101,7 +102,7 @@ impl State {
     /// Removes deadlines whose data is gone, where this node is the key's home.
     pub(crate) fn remove_orphans(&mut self, now: WallMs) {
         for key in std::mem::take(&mut self.replica.keyspace.orphans) {
-            if !self.keyspace.keys.get(&key).is_some_and(Entry::is_orphan) {
+            if !self.keyspace.keys.get(&key).is_some_and(KeyState::is_orphan) {
                 continue;
             }
             if self.is_home(&key) && !self.disk.awaits_files {
@@ -114,21 +115,21 @@ impl State {
 
     /// Removes an expired key, or leaves it to the responsible node.
     fn remove_or_wait(&mut self, key: Blob, now: WallMs) {
-        let Some(entry) = self.keyspace.keys.get(&key) else { return };
-        let Some(deadline) = entry.deadline(&self.origins) else { return };
+        let Some(key_state) = self.keyspace.keys.get(&key) else { return };
+        let Some(deadline) = key_state.deadline(&self.origins) else { return };
         if deadline.at > now {
             self.replica.keyspace.deadlines.set(&key, Some(deadline.at));
-        } else if self.removes(&key, deadline.set_by) {
+        } else if self.should_remove_expired(&key, deadline.set_by) {
             self.replica.remove_observed(&key, now);
         } else {
-            self.replica.keyspace.deadlines.wait_for_removal(key);
+            self.replica.keyspace.deadlines.mark_overdue(key);
         }
     }
 
     /// Whether this node is responsible for removing an expired key. The origin that set the deadline is responsible
     /// or, if it is Gone, the key's home node.
-    fn removes(&self, key: &[u8], set_by: OriginIx) -> bool {
-        if set_by == self.me || self.origins.standing(set_by) != Standing::Gone {
+    fn should_remove_expired(&self, key: &[u8], set_by: OriginIx) -> bool {
+        if set_by == self.me || self.origins.status(set_by) != OriginStatus::Gone {
             return set_by == self.me;
         }
         if self.clock_check != ClockCheck::Done {
@@ -143,7 +144,7 @@ impl State {
     pub(crate) fn observe_stamp(&mut self, stamp: Hlc, author: Origin, now: WallMs) {
         if let Err(ahead) = self.replica.clock.observe(stamp, now) {
             self.stats.clocks_ahead += 1;
-            if self.peers.contains_key(&author) && self.notices.is_clock_to_be_told(author, now) {
+            if self.peers.contains_key(&author) && self.notices.should_warn_of_clock(author, now) {
                 self.events.push_back(StateEvent::ClockAhead { peer: author, ahead_ms: ahead.ahead_ms });
             }
         }

@@ -5,7 +5,7 @@
 
 use super::State;
 use super::peer::Peer;
-use crate::answers::Dot;
+use crate::atomic::Dot;
 
 /// Identifies the writes that this node's callers had made at one point in time.
 #[derive(Debug, Clone)]
@@ -17,19 +17,19 @@ impl State {
         if !self.closed {
             self.replica.fence();
         }
-        self.await_confirmations();
+        self.request_acks();
         // Besides this node's origin, this leaves its former origins and departed home nodes, which no fence covers.
         let dots = self.wire_vector().into_iter().filter(|(origin, _)| !self.peers.contains_key(origin));
         WriteMark(dots.map(|(origin, seq)| Dot { origin, seq }).collect())
     }
 
     /// How many peers are Up, linked, and known to have applied the marked writes.
-    pub fn replicas_of(&self, WriteMark(dots): &WriteMark) -> usize {
+    pub fn count_replicas(&self, WriteMark(dots): &WriteMark) -> usize {
         // An origin is forgotten only when all peers have its operations.
         let has = |peer: &Peer, dot: Dot| dot.seq == 0 || peer.has(dot) || self.origins.find(dot.origin).is_none();
         self.peers
             .values()
-            .filter(|peer| peer.up && peer.is_greeted() && dots.iter().all(|dot| has(peer, *dot)))
+            .filter(|peer| peer.up && peer.is_established() && dots.iter().all(|dot| has(peer, *dot)))
             .count()
     }
 }

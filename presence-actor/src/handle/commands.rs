@@ -5,45 +5,45 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{ClusterPresence, HasHandle};
-use crate::ack::{Ack, AckWithin};
-use crate::answers::{Answer, HomedCommand};
+use crate::ack::{Ack, AckPolicy};
 use crate::api::Presence;
-use crate::args::{Arg, Args, with_all};
+use crate::args::{Arg, Args, with_slices};
+use crate::atomic::{AtomicCommand, AtomicReply};
 use crate::blob::Blob;
 use crate::dot::Owner;
 use crate::element::End;
 use crate::error::Result;
 use crate::pubsub::Subscription;
-use crate::pubsub::interest::Kind;
-use crate::pubsub::message::{self, SHARED_BYTES};
+use crate::pubsub::interest::SubscriptionKind;
+use crate::pubsub::message::{self, MIN_SHARED_BYTES};
 use crate::reply::Ttl;
 use crate::values::Values;
 
 impl<T: HasHandle> Presence for T {
     async fn subscribe(&self, topic: impl Arg) -> Result<Subscription> {
         let topic = Bytes::copy_from_slice(&topic.arg_bytes());
-        self.handle().subscribe_to(Kind::Topic, &topic).await
+        self.handle().subscribe_to(SubscriptionKind::Topic, &topic).await
     }
 
     async fn psubscribe(&self, pattern: impl Arg) -> Result<Subscription> {
         let pattern = Bytes::copy_from_slice(&pattern.arg_bytes());
-        self.handle().subscribe_to(Kind::Pattern, &pattern).await
+        self.handle().subscribe_to(SubscriptionKind::Pattern, &pattern).await
     }
 
     async fn unsubscribe(&self, topic: impl Arg) -> Result<usize> {
-        let family = self.handle().scope.family;
-        self.handle().write(|state, _, _| state.unsubscribe_family(&topic.arg_bytes(), family))
+        let handle_id = self.handle().scope.handle_id;
+        self.handle().write(|state, _, _| state.unsubscribe_family(&topic.arg_bytes(), handle_id))
     }
 
     async fn publish(&self, topic: impl Arg, message: impl Arg) -> Result<usize> {
         let (topic, message, shared) = (topic.arg_bytes(), message.arg_bytes(), &self.handle().scope.shared);
-        if message.len() < SHARED_BYTES {
-            return shared.post(|state| state.publish(&topic, &message)).0;
+        if message.len() < MIN_SHARED_BYTES {
+            return shared.write_topics_and_send(|state| state.publish(&topic, &message)).0;
         }
         // Copying a large message takes too long to do under the lock.
         shared.read(|state, _| state.check_publish(&topic, &message))?;
         let encoded = message::encode(&topic, &[&message]);
-        shared.on_topics(|state| state.publish_encoded(&topic, &encoded, message.len()))
+        shared.write_topics(|state| state.publish_encoded(&topic, &encoded, message.len()))
     }
 
     async fn channels(&self, pattern: Option<&str>) -> Result<Vec<Bytes>> {
@@ -55,25 +55,26 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn set(&self, key: impl Arg, value: impl Arg) -> Result<()> {
-        let written =
-            self.handle().begin(|data, owner, now| data.set(owner, &key.arg_bytes(), &value.arg_bytes(), None, now));
+        let written = self
+            .handle()
+            .begin_write(|replica, owner, now| replica.set(owner, &key.arg_bytes(), &value.arg_bytes(), None, now));
         self.handle().confirm(written).await
     }
 
     async fn setex(&self, key: impl Arg, value: impl Arg, seconds: i64) -> Result<()> {
-        let written = self
-            .handle()
-            .begin(|data, owner, now| data.set(owner, &key.arg_bytes(), &value.arg_bytes(), Some(seconds), now));
+        let written = self.handle().begin_write(|replica, owner, now| {
+            replica.set(owner, &key.arg_bytes(), &value.arg_bytes(), Some(seconds), now)
+        });
         self.handle().confirm(written).await
     }
 
     async fn expire(&self, key: impl Arg, seconds: i64) -> Result<bool> {
-        let written = self.handle().begin(|data, _, now| data.expire(&key.arg_bytes(), seconds, now));
+        let written = self.handle().begin_write(|replica, _, now| replica.expire(&key.arg_bytes(), seconds, now));
         self.handle().confirm(written).await
     }
 
     async fn persist(&self, key: impl Arg) -> Result<bool> {
-        let written = self.handle().begin(|data, _, now| data.persist(&key.arg_bytes(), now));
+        let written = self.handle().begin_write(|replica, _, now| replica.persist(&key.arg_bytes(), now));
         self.handle().confirm(written).await
     }
 
@@ -86,13 +87,14 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn del(&self, keys: impl Args) -> Result<usize> {
-        let written = keys.with(|keys| self.handle().begin(|data, _, now| data.del(keys, now)));
+        let written = keys.with(|keys| self.handle().begin_write(|replica, _, now| replica.del(keys, now)));
         self.handle().confirm(written).await
     }
 
     async fn sadd(&self, key: impl Arg, members: impl Args) -> Result<usize> {
-        let written = members
-            .with(|members| self.handle().begin(|data, owner, now| data.sadd(owner, &key.arg_bytes(), members, now)));
+        let written = members.with(|members| {
+            self.handle().begin_write(|replica, owner, now| replica.sadd(owner, &key.arg_bytes(), members, now))
+        });
         self.handle().confirm(written).await
     }
 
@@ -105,8 +107,8 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn srem(&self, key: impl Arg, members: impl Args) -> Result<usize> {
-        let written =
-            members.with(|members| self.handle().begin(|data, _, now| data.srem(&key.arg_bytes(), members, now)));
+        let written = members
+            .with(|members| self.handle().begin_write(|replica, _, now| replica.srem(&key.arg_bytes(), members, now)));
         self.handle().confirm(written).await
     }
 
@@ -119,36 +121,37 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn hset(&self, key: impl Arg, field: impl Arg, value: impl Arg) -> Result<bool> {
-        let written = self.handle().begin(|data, owner, now| {
-            data.hset(owner, &key.arg_bytes(), &[&field.arg_bytes(), &value.arg_bytes()], now)
+        let written = self.handle().begin_write(|replica, owner, now| {
+            replica.hset(owner, &key.arg_bytes(), &[&field.arg_bytes(), &value.arg_bytes()], now)
         });
         Ok(self.handle().confirm(written).await? > 0)
     }
 
     async fn hset_multiple(&self, key: impl Arg, pairs: &[(impl Arg + Sync, impl Arg + Sync)]) -> Result<usize> {
         let pairs = pairs.iter().flat_map(|(field, value)| [field.arg_bytes(), value.arg_bytes()]);
-        let written = with_all(pairs, |pairs| {
-            self.handle().begin(|data, owner, now| data.hset(owner, &key.arg_bytes(), pairs, now))
+        let written = with_slices(pairs, |pairs| {
+            self.handle().begin_write(|replica, owner, now| replica.hset(owner, &key.arg_bytes(), pairs, now))
         });
         self.handle().confirm(written).await
     }
 
     async fn hincrby(&self, key: impl Arg, field: impl Arg, by: i64) -> Result<i64> {
-        if self.handle().homed {
-            return self.handle().count_at_home(&key.arg_bytes(), Some(&field.arg_bytes()), by, None).await;
+        if self.handle().is_atomic {
+            return self.handle().increment_atomic(&key.arg_bytes(), Some(&field.arg_bytes()), by, None).await;
         }
-        let written =
-            self.handle().begin(|data, owner, now| data.hincrby(owner, &key.arg_bytes(), &field.arg_bytes(), by, now));
+        let written = self
+            .handle()
+            .begin_write(|replica, owner, now| replica.hincrby(owner, &key.arg_bytes(), &field.arg_bytes(), by, now));
         self.handle().confirm(written).await
     }
 
     async fn hincrbyex(&self, key: impl Arg, field: impl Arg, by: i64, seconds: i64) -> Result<i64> {
-        if self.handle().homed {
-            return self.handle().count_at_home(&key.arg_bytes(), Some(&field.arg_bytes()), by, Some(seconds)).await;
+        if self.handle().is_atomic {
+            return self.handle().increment_atomic(&key.arg_bytes(), Some(&field.arg_bytes()), by, Some(seconds)).await;
         }
-        let written = self
-            .handle()
-            .begin(|data, owner, now| data.hincrbyex(owner, &key.arg_bytes(), &field.arg_bytes(), by, seconds, now));
+        let written = self.handle().begin_write(|replica, owner, now| {
+            replica.hincrbyex(owner, &key.arg_bytes(), &field.arg_bytes(), by, seconds, now)
+        });
         self.handle().confirm(written).await
     }
 
@@ -165,8 +168,8 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn hdel(&self, key: impl Arg, fields: impl Args) -> Result<usize> {
-        let written =
-            fields.with(|fields| self.handle().begin(|data, _, now| data.hdel(&key.arg_bytes(), fields, now)));
+        let written = fields
+            .with(|fields| self.handle().begin_write(|replica, _, now| replica.hdel(&key.arg_bytes(), fields, now)));
         self.handle().confirm(written).await
     }
 
@@ -175,23 +178,25 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn incrby(&self, key: impl Arg, by: i64) -> Result<i64> {
-        if self.handle().homed {
-            return self.handle().count_at_home(&key.arg_bytes(), None, by, None).await;
+        if self.handle().is_atomic {
+            return self.handle().increment_atomic(&key.arg_bytes(), None, by, None).await;
         }
-        let written = self.handle().begin(|data, owner, now| data.incrby(owner, &key.arg_bytes(), by, now));
+        let written = self.handle().begin_write(|replica, owner, now| replica.incrby(owner, &key.arg_bytes(), by, now));
         self.handle().confirm(written).await
     }
 
     async fn rpush(&self, key: impl Arg, values: impl Args) -> Result<usize> {
         let written = values.with(|values| {
-            self.handle().begin(|data, owner, now| data.push(owner, End::Right, &key.arg_bytes(), values, now))
+            self.handle()
+                .begin_write(|replica, owner, now| replica.push(owner, End::Right, &key.arg_bytes(), values, now))
         });
         self.handle().confirm(written).await
     }
 
     async fn lpush(&self, key: impl Arg, values: impl Args) -> Result<usize> {
         let written = values.with(|values| {
-            self.handle().begin(|data, owner, now| data.push(owner, End::Left, &key.arg_bytes(), values, now))
+            self.handle()
+                .begin_write(|replica, owner, now| replica.push(owner, End::Left, &key.arg_bytes(), values, now))
         });
         self.handle().confirm(written).await
     }
@@ -205,13 +210,15 @@ impl<T: HasHandle> Presence for T {
     }
 
     async fn brpop(&self, keys: impl Args, timeout: Duration) -> Result<Option<(Bytes, Bytes)>> {
-        let begun = keys.with(|keys| self.handle().write(|state, _, now| state.begin_wait(End::Right, keys, now)));
-        self.handle().blocking_pop(End::Right, begun, timeout).await
+        let started =
+            keys.with(|keys| self.handle().write(|state, _, now| state.begin_blocking_pop(End::Right, keys, now)));
+        self.handle().blocking_pop(End::Right, started, timeout).await
     }
 
     async fn blpop(&self, keys: impl Args, timeout: Duration) -> Result<Option<(Bytes, Bytes)>> {
-        let begun = keys.with(|keys| self.handle().write(|state, _, now| state.begin_wait(End::Left, keys, now)));
-        self.handle().blocking_pop(End::Left, begun, timeout).await
+        let started =
+            keys.with(|keys| self.handle().write(|state, _, now| state.begin_blocking_pop(End::Left, keys, now)));
+        self.handle().blocking_pop(End::Left, started, timeout).await
     }
 
     async fn llen(&self, key: impl Arg) -> Result<usize> {
@@ -224,25 +231,25 @@ impl<T: HasHandle> Presence for T {
 
     async fn set_nx(&self, key: impl Arg, value: impl Arg) -> Result<bool> {
         let command =
-            HomedCommand::SetNx { key: key.arg_bytes().into(), value: value.arg_bytes().into(), seconds: None };
-        self.handle().at_home(command).await.map(Answer::into_flag)
+            AtomicCommand::SetNx { key: key.arg_bytes().into(), value: value.arg_bytes().into(), seconds: None };
+        self.handle().execute_atomic(command).await.map(AtomicReply::into_flag)
     }
 
     async fn set_nx_ex(&self, key: impl Arg, value: impl Arg, seconds: i64) -> Result<bool> {
         let seconds = Some(seconds);
-        let command = HomedCommand::SetNx { key: key.arg_bytes().into(), value: value.arg_bytes().into(), seconds };
-        self.handle().at_home(command).await.map(Answer::into_flag)
+        let command = AtomicCommand::SetNx { key: key.arg_bytes().into(), value: value.arg_bytes().into(), seconds };
+        self.handle().execute_atomic(command).await.map(AtomicReply::into_flag)
     }
 
     async fn getset(&self, key: impl Arg, value: impl Arg) -> Result<Option<Bytes>> {
-        let command = HomedCommand::Getset { key: key.arg_bytes().into(), value: value.arg_bytes().into() };
-        self.handle().at_home(command).await.map(Answer::into_value)
+        let command = AtomicCommand::Getset { key: key.arg_bytes().into(), value: value.arg_bytes().into() };
+        self.handle().execute_atomic(command).await.map(AtomicReply::into_value)
     }
 
     async fn compare_and_set(&self, key: impl Arg, expected: Option<&[u8]>, new: Option<&[u8]>) -> Result<bool> {
         let (expected, new) = (expected.map(Blob::from), new.map(Blob::from));
-        let command = HomedCommand::CompareAndSet { key: key.arg_bytes().into(), expected, new, seconds: None };
-        self.handle().at_home(command).await.map(Answer::into_flag)
+        let command = AtomicCommand::CompareAndSet { key: key.arg_bytes().into(), expected, new, seconds: None };
+        self.handle().execute_atomic(command).await.map(AtomicReply::into_flag)
     }
 
     async fn compare_and_set_ex(
@@ -254,25 +261,25 @@ impl<T: HasHandle> Presence for T {
     ) -> Result<bool> {
         let (expected, new) = (expected.map(Blob::from), Some(new.arg_bytes().into()));
         let command =
-            HomedCommand::CompareAndSet { key: key.arg_bytes().into(), expected, new, seconds: Some(seconds) };
-        self.handle().at_home(command).await.map(Answer::into_flag)
+            AtomicCommand::CompareAndSet { key: key.arg_bytes().into(), expected, new, seconds: Some(seconds) };
+        self.handle().execute_atomic(command).await.map(AtomicReply::into_flag)
     }
 
     fn acknowledged(&self, ack: Ack, timeout: Duration) -> Self {
         let handle = self.handle();
-        let within = AckWithin { ack, timeout };
-        self.with_handle(ClusterPresence { within, ..handle.clone() })
+        let ack_policy = AckPolicy { ack, timeout };
+        self.with_handle(ClusterPresence { ack_policy, ..handle.clone() })
     }
 
     fn homed(&self) -> Self {
-        self.with_handle(ClusterPresence { homed: true, ..self.handle().clone() })
+        self.with_handle(ClusterPresence { is_atomic: true, ..self.handle().clone() })
     }
 
     fn owned(&self) -> Self {
-        self.with_handle(self.handle().scoped(|_| Owner::NODE))
+        self.with_handle(self.handle().with_new_scope(|_| Owner::NODE))
     }
 
     fn session(&self) -> Self {
-        self.with_handle(self.handle().scoped(|state| state.replica.open_session()))
+        self.with_handle(self.handle().with_new_scope(|state| state.replica.open_session()))
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! `shared` has the state lock, `commands` the public methods, and `homed` the waits for atomic commands.
 
+mod atomic;
 mod commands;
-mod homed;
 mod shared;
 
 use std::fmt;
@@ -11,30 +11,30 @@ use std::sync::{Arc, Weak};
 
 use headcount_cluster::WallMs;
 
-pub use self::shared::{Sending, Shared};
-use crate::ack::AckWithin;
+pub use self::shared::{SendGuard, Shared};
+use crate::ack::AckPolicy;
 use crate::core::{Replica, State};
 use crate::dot::Owner;
 use crate::error::{Error, Result};
 use crate::pubsub::Subscription;
-use crate::pubsub::interest::Kind;
-use crate::pubsub::topics::Family;
+use crate::pubsub::interest::SubscriptionKind;
+use crate::pubsub::topics::HandleId;
 
 /// The owner of a handle's writes, and the handle ID of its subscriptions.
-struct Scope {
+struct HandleScope {
     owner: Owner,
-    family: Family,
+    handle_id: HandleId,
     shared: Arc<Shared>,
 }
 
-impl Scope {
+impl HandleScope {
     fn new(shared: &Arc<Shared>, owner: impl FnOnce(&mut State) -> Owner) -> Arc<Self> {
-        let (owner, family) = shared.write(|state, _| (owner(state), state.open_family()));
-        Arc::new(Self { owner, family, shared: Arc::clone(shared) })
+        let (owner, handle_id) = shared.write(|state, _| (owner(state), state.open_family()));
+        Arc::new(Self { owner, handle_id, shared: Arc::clone(shared) })
     }
 }
 
-impl Drop for Scope {
+impl Drop for HandleScope {
     fn drop(&mut self) {
         if self.owner != Owner::SHARED && self.owner != Owner::NODE {
             self.shared.write(|state, now| state.end_session(self.owner, now));
@@ -48,10 +48,10 @@ impl Drop for Scope {
 /// Clones are cheap, and any thread may use them. A node's first handle comes from its `presence()`.
 #[derive(Clone)]
 pub struct ClusterPresence {
-    scope: Arc<Scope>,
-    within: AckWithin,
+    scope: Arc<HandleScope>,
+    ack_policy: AckPolicy,
     /// Whether increments are atomic commands, executed on the key's home node.
-    homed: bool,
+    is_atomic: bool,
 }
 
 impl fmt::Debug for ClusterPresence {
@@ -64,7 +64,7 @@ impl ClusterPresence {
     /// A handle whose entries are shared.
     #[doc(hidden)]
     pub fn new(shared: &Arc<Shared>) -> Self {
-        Self { scope: Scope::new(shared, |_| Owner::SHARED), within: AckWithin::default(), homed: false }
+        Self { scope: HandleScope::new(shared, |_| Owner::SHARED), ack_policy: AckPolicy::default(), is_atomic: false }
     }
 
     /// The shared state that this handle accesses.
@@ -96,7 +96,7 @@ impl HasHandle for ClusterPresence {
 }
 
 /// The result of a write, and the confirmations that it requires.
-pub(crate) struct Written<R> {
+pub(crate) struct PendingWrite<R> {
     pub(crate) value: R,
     wanted: usize,
     seq: u64,
@@ -112,41 +112,44 @@ impl ClusterPresence {
     }
 
     /// Writes, and notes how many peers must confirm the write.
-    pub(crate) fn begin<R>(&self, write: impl FnOnce(&mut Replica, Owner, WallMs) -> Result<R>) -> Result<Written<R>> {
+    pub(crate) fn begin_write<R>(
+        &self,
+        write: impl FnOnce(&mut Replica, Owner, WallMs) -> Result<R>,
+    ) -> Result<PendingWrite<R>> {
         self.write(|state, owner, now| {
-            let wanted = state.peers_needed(self.within.ack)?;
+            let wanted = state.peers_needed(self.ack_policy.ack)?;
             let value = write(&mut state.replica, owner, now)?;
             if wanted > 0 {
-                state.await_confirmations();
+                state.request_acks();
             }
-            Ok(Written { value, wanted, seq: state.written() })
+            Ok(PendingWrite { value, wanted, seq: state.last_seq() })
         })
     }
 
     /// Waits until a write is confirmed as the handle demands.
-    pub(crate) async fn confirm<R>(&self, written: Result<Written<R>>) -> Result<R> {
-        let Written { value, wanted, seq } = written?;
+    pub(crate) async fn confirm<R>(&self, written: Result<PendingWrite<R>>) -> Result<R> {
+        let PendingWrite { value, wanted, seq } = written?;
         if wanted > 0 {
             // Boxed, so that the future of a write that waits for nobody is small.
-            Box::pin(self.wait_for(wanted, seq)).await?;
+            Box::pin(self.wait_for_acks(wanted, seq)).await?;
         }
         Ok(value)
     }
 
     /// Waits until `wanted` peers have applied this node's operations up to `seq`.
-    async fn wait_for(&self, wanted: usize, seq: u64) -> Result<()> {
-        let confirmed = |state: &State| state.peers_that_confirmed(seq);
-        let reached = self.scope.shared.wait_for_peers(self.within.timeout, wanted, confirmed).await;
+    async fn wait_for_acks(&self, wanted: usize, seq: u64) -> Result<()> {
+        let confirmed = |state: &State| state.count_peers_acked(seq);
+        let reached = self.scope.shared.wait_for_peers(self.ack_policy.timeout, wanted, confirmed).await;
         reached.map_err(|confirmed| Error::NotConfirmed { confirmed, wanted })
     }
 
-    fn scoped(&self, owner: impl FnOnce(&mut State) -> Owner) -> Self {
-        Self { scope: Scope::new(&self.scope.shared, owner), ..self.clone() }
+    fn with_new_scope(&self, owner: impl FnOnce(&mut State) -> Owner) -> Self {
+        Self { scope: HandleScope::new(&self.scope.shared, owner), ..self.clone() }
     }
 
-    async fn subscribe_to(&self, kind: Kind, name: &[u8]) -> Result<Subscription> {
-        let family = self.scope.family;
-        let (id, mailbox, version) = self.write(|state, owner, _| state.subscribe(kind, name, family, owner))?;
+    async fn subscribe_to(&self, kind: SubscriptionKind, name: &[u8]) -> Result<Subscription> {
+        let handle_id = self.scope.handle_id;
+        let (id, mailbox, version) = self.write(|state, owner, _| state.subscribe(kind, name, handle_id, owner))?;
         let (shared, topic): (Weak<Shared>, Box<[u8]>) = (Arc::downgrade(&self.scope.shared), name.into());
         let subscription = Subscription::new(mailbox, move || {
             if let Some(shared) = shared.upgrade() {
@@ -154,7 +157,7 @@ impl ClusterPresence {
             }
         });
         let wait = self.read(|state, _| state.limits().subscribe_wait);
-        if !self.scope.shared.wait_until(wait, |state| state.interest_noted() >= version).await {
+        if !self.scope.shared.wait_until(wait, |state| state.acked_interest_version() >= version).await {
             tracing::debug!(version, "not every peer confirmed a subscription in time");
         }
         Ok(subscription)

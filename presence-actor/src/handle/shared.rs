@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use headcount_cluster::link::line::Line;
+use headcount_cluster::link::direct_write::DirectWriter;
 use headcount_cluster::{Origin, WallClock, WallMs};
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use tokio::sync::{Notify, watch};
@@ -18,9 +18,9 @@ use tokio::sync::{Notify, watch};
 use crate::core::State;
 
 /// How many times a writer tries the lock before it blocks.
-const LOOKS: u32 = 4;
+const LOCK_ATTEMPTS: u32 = 4;
 /// Spin-loop iterations between two attempts: a microsecond or two.
-const PAUSES: u32 = 64;
+const SPINS_PER_ATTEMPT: u32 = 64;
 /// How long a direct write waits for the lock before it leaves the data to the actor. It holds the line meanwhile, which
 /// must stay available for heartbeats during a long command.
 const SEND_LOCK_WAIT: Duration = Duration::from_millis(5);
@@ -31,47 +31,47 @@ pub struct Shared {
     state: RwLock<State>,
     clock: Arc<dyn WallClock>,
     /// Whether an actor processes expiry. Without one, writers do.
-    attended: bool,
+    with_actor: bool,
     /// Whether the actor has a pending wake-up.
     awake: AtomicBool,
     wake: Notify,
     /// Direct writers for the links that the state knows. Lock order: a line before the state, never after.
-    pub(crate) lines: Mutex<BTreeMap<Origin, Arc<Line>>>,
+    pub(crate) direct_writers: Mutex<BTreeMap<Origin, Arc<DirectWriter>>>,
     /// Changes whenever peers may have confirmed something.
     progress: watch::Sender<()>,
 }
 
 impl Shared {
     /// A state without an actor.
-    pub(crate) fn unattended(state: State, clock: Arc<dyn WallClock>) -> Arc<Self> {
+    pub(crate) fn without_actor(state: State, clock: Arc<dyn WallClock>) -> Arc<Self> {
         Self::new(state, clock, false)
     }
 
     /// Creates a state that an actor will drive.
-    pub fn attended(state: State, clock: Arc<dyn WallClock>) -> Arc<Self> {
+    pub fn with_actor(state: State, clock: Arc<dyn WallClock>) -> Arc<Self> {
         Self::new(state, clock, true)
     }
 
-    fn new(state: State, clock: Arc<dyn WallClock>, attended: bool) -> Arc<Self> {
+    fn new(state: State, clock: Arc<dyn WallClock>, with_actor: bool) -> Arc<Self> {
         Arc::new(Self {
             state: RwLock::new(state),
             clock,
-            attended,
+            with_actor,
             awake: AtomicBool::new(false),
             wake: Notify::new(),
-            lines: Mutex::default(),
+            direct_writers: Mutex::default(),
             progress: watch::Sender::new(()),
         })
     }
 
     /// Whether an actor processes expiry.
-    pub(crate) fn is_attended(&self) -> bool {
-        self.attended
+    pub(crate) fn has_actor(&self) -> bool {
+        self.with_actor
     }
 
     /// The direct writers of all links. Does not take the state lock.
-    pub fn lines(&self) -> Vec<Arc<Line>> {
-        self.lines.lock().values().cloned().collect()
+    pub fn direct_writers(&self) -> Vec<Arc<DirectWriter>> {
+        self.direct_writers.lock().values().cloned().collect()
     }
 
     /// The time now.
@@ -89,81 +89,85 @@ impl Shared {
 
     /// Writes. The closure runs under the lock: it should be short. Wakes the actor when there is something to send.
     pub fn write<R>(&self, write: impl FnOnce(&mut State, WallMs) -> R) -> R {
-        self.write_and(write, |state| drop(state))
+        self.write_with_unlock(write, |state| drop(state))
     }
 
     /// Like [`write`](Self::write), but the calling thread also sends any resulting data that is for a single peer.
     pub fn write_and_send<R>(&self, write: impl FnOnce(&mut State, WallMs) -> R) -> R {
-        let (result, to) = self.write(|state, now| (write(state, now), state.take_addressee()));
+        let (result, to) = self.write(|state, now| (write(state, now), state.take_sole_recipient()));
         to.inspect(|to| self.send(*to));
         result
     }
 
     /// Performs one step of a longer write, then unlocks fairly so that waiting threads run before the next step.
-    pub fn write_in_turn<R>(&self, write: impl FnOnce(&mut State, WallMs) -> R) -> R {
-        self.write_and(write, |state| RwLockWriteGuard::unlock_fair(state))
+    pub fn write_fair<R>(&self, write: impl FnOnce(&mut State, WallMs) -> R) -> R {
+        self.write_with_unlock(write, |state| RwLockWriteGuard::unlock_fair(state))
     }
 
     /// Takes the write lock, spinning briefly first, because a write is shorter than parking and waking a thread.
     /// Meanwhile the holder keeps writing with a warm cache, which up to doubles the throughput of two threads.
     fn lock(&self) -> RwLockWriteGuard<'_, State> {
-        for _ in 0..LOOKS {
+        for _ in 0..LOCK_ATTEMPTS {
             if let Some(state) = self.state.try_write() {
                 return state;
             }
-            (0..PAUSES).for_each(|_| std::hint::spin_loop());
+            (0..SPINS_PER_ATTEMPT).for_each(|_| std::hint::spin_loop());
         }
         self.state.write()
     }
 
-    fn write_and<R>(
+    fn write_with_unlock<R>(
         &self,
         write: impl FnOnce(&mut State, WallMs) -> R,
         unlock: impl FnOnce(RwLockWriteGuard<'_, State>),
     ) -> R {
         let now = self.clock.now();
         let mut state = self.lock();
-        if !self.attended && state.needs_time() {
+        if !self.with_actor && state.needs_time() {
             state.handle_time(now);
         }
         let result = write(&mut state, now);
-        state.settle(now);
-        self.let_go(state, unlock);
+        state.drive_atomic(now);
+        self.unlock_and_wake(state, unlock);
         result
     }
 
     /// Runs a pub/sub change. It skips the clock and the processing of atomic commands, neither of which is involved.
-    pub fn on_topics<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
+    pub fn write_topics<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
         let mut state = self.lock();
         let result = change(&mut state);
-        self.let_go(state, |state| drop(state));
+        self.unlock_and_wake(state, |state| drop(state));
         result
     }
 
-    /// Like [`on_topics`](Self::on_topics), for a call or a message. The caller must hold no lock when it drops the
-    /// [`Sending`].
-    pub fn post<R>(&self, change: impl FnOnce(&mut State) -> R) -> (R, Sending<'_>) {
-        self.on_topics(|state| (change(state), Sending { shared: self, to: state.take_addressee() }))
+    /// Like [`write_topics`](Self::write_topics), for a call or a message. The caller must hold no lock when it drops the
+    /// [`SendGuard`].
+    pub fn write_topics_and_send<R>(&self, change: impl FnOnce(&mut State) -> R) -> (R, SendGuard<'_>) {
+        self.write_topics(|state| (change(state), SendGuard { shared: self, to: state.take_sole_recipient() }))
     }
 
     /// Writes a peer's queued data to its link, or leaves that to the actor.
     pub(super) fn send(&self, to: Origin) {
-        let (line, mut has_rest) = (self.lines.lock().get(&to).cloned(), true);
-        if let Some(line) = line {
-            line.write(self.now(), || {
+        let (writer, mut has_more) = (self.direct_writers.lock().get(&to).cloned(), true);
+        if let Some(writer) = writer {
+            writer.write(self.now(), || {
                 let Some(mut state) = self.state.try_write_for(SEND_LOCK_WAIT) else { return Vec::new() };
-                let frames = state.poll_few(to);
-                has_rest = state.owes(to);
+                let frames = state.poll_direct_write(to);
+                has_more = state.has_output_for(to);
                 frames
             });
         }
-        if has_rest {
+        if has_more {
             self.wake();
         }
     }
 
     /// Ends a write, and wakes the actor when there is something to send.
-    fn let_go(&self, mut state: RwLockWriteGuard<'_, State>, unlock: impl FnOnce(RwLockWriteGuard<'_, State>)) {
+    fn unlock_and_wake(
+        &self,
+        mut state: RwLockWriteGuard<'_, State>,
+        unlock: impl FnOnce(RwLockWriteGuard<'_, State>),
+    ) {
         let output = state.take_output();
         unlock(state);
         if output {
@@ -184,40 +188,40 @@ impl Shared {
     }
 
     /// Waits until the actor is woken, and clears the pending wake-up flag.
-    pub(crate) async fn woken(&self) {
+    pub(crate) async fn wait_for_wake(&self) {
         self.wake.notified().await;
         self.awake.store(false, Ordering::Release);
     }
 
     /// Wakes the calls that wait for peers to confirm something.
-    pub fn progressed(&self) {
+    pub fn notify_progress(&self) {
         if self.progress.receiver_count() > 0 {
             self.progress.send_replace(());
         }
     }
 
     /// Waits for at most `timeout` until a condition that depends on peers holds. Returns whether it does.
-    pub async fn wait_until(&self, timeout: Duration, holds: impl Fn(&State) -> bool) -> bool {
-        if self.read(|state, _| holds(state)) {
+    pub async fn wait_until(&self, timeout: Duration, condition: impl Fn(&State) -> bool) -> bool {
+        if self.read(|state, _| condition(state)) {
             return true;
         }
         let mut progress = self.progress.subscribe();
         let reached = async {
-            while !self.read(|state, _| holds(state)) {
+            while !self.read(|state, _| condition(state)) {
                 if progress.changed().await.is_err() {
                     return;
                 }
             }
         };
         let _ = tokio::time::timeout(timeout, reached).await;
-        self.read(|state, _| holds(state))
+        self.read(|state, _| condition(state))
     }
 
     /// Waits for at most `subscribe_wait` until every reachable, ready peer has applied this node's writes so far.
-    pub async fn spread(&self) {
-        let (seq, wait) = self.read(|state, _| (state.written(), state.limits().subscribe_wait));
-        self.on_topics(State::await_confirmations);
-        self.wait_until(wait, |state| state.has_spread(seq)).await;
+    pub async fn wait_for_replication(&self) {
+        let (seq, wait) = self.read(|state, _| (state.last_seq(), state.limits().subscribe_wait));
+        self.write_topics(State::request_acks);
+        self.wait_until(wait, |state| state.is_replicated(seq)).await;
     }
 
     /// Waits until enough peers have confirmed, or fails with the number that confirmed in time.
@@ -233,14 +237,14 @@ impl Shared {
     }
 }
 
-/// Sends what was [posted](Shared::post) when it is dropped.
+/// Sends what was [posted](Shared::write_topics_and_send) when it is dropped.
 #[derive(Debug)]
-pub struct Sending<'a> {
+pub struct SendGuard<'a> {
     shared: &'a Shared,
     to: Option<Origin>,
 }
 
-impl Drop for Sending<'_> {
+impl Drop for SendGuard<'_> {
     fn drop(&mut self) {
         if let Some(to) = self.to {
             self.shared.send(to);

@@ -14,28 +14,28 @@ use indexmap::IndexMap;
 
 /// The numbers of forgotten origins, the oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct Forgotten {
-    known: IndexMap<Origin, u64, RandomState>,
+pub(crate) struct ForgottenOrigins {
+    applied: IndexMap<Origin, u64, RandomState>,
 }
 
-impl Forgotten {
+impl ForgottenOrigins {
     /// Records that an origin was applied at least up to `applied`.
-    pub(crate) fn remember(&mut self, origin: Origin, applied: u64) {
-        let known = self.known.entry(origin).or_default();
+    pub(crate) fn record(&mut self, origin: Origin, applied: u64) {
+        let known = self.applied.entry(origin).or_default();
         *known = applied.max(*known);
     }
 
     /// Makes these numbers the last to be dropped.
-    pub(crate) fn renew(&mut self, is_meant: impl Fn(Origin) -> bool) {
-        self.known.sort_by_key(|origin, _| is_meant(*origin));
+    pub(crate) fn refresh(&mut self, is_selected: impl Fn(Origin) -> bool) {
+        self.applied.sort_by_key(|origin, _| is_selected(*origin));
     }
 
     /// Drops the oldest records beyond `cap`, except those that are still mentioned.
-    pub(crate) fn shrink(&mut self, cap: usize, is_spoken_of: impl Fn(Origin) -> bool) {
-        let mut excess = self.known.len().saturating_sub(cap);
+    pub(crate) fn shrink(&mut self, cap: usize, is_mentioned: impl Fn(Origin) -> bool) {
+        let mut excess = self.applied.len().saturating_sub(cap);
         if excess > 0 {
-            self.known.retain(|origin, _| {
-                let keep = excess == 0 || is_spoken_of(*origin);
+            self.applied.retain(|origin, _| {
+                let keep = excess == 0 || is_mentioned(*origin);
                 excess -= usize::from(!keep);
                 keep
             });
@@ -43,18 +43,18 @@ impl Forgotten {
     }
 
     /// Removes an origin's record, because the origin is in use again.
-    pub(crate) fn recall(&mut self, origin: Origin) -> Option<u64> {
-        self.known.shift_remove(&origin)
+    pub(crate) fn remove(&mut self, origin: Origin) -> Option<u64> {
+        self.applied.shift_remove(&origin)
     }
 
     /// The sequence number at which an origin was forgotten.
     pub(crate) fn get(&self, origin: Origin) -> Option<u64> {
-        self.known.get(&origin).copied()
+        self.applied.get(&origin).copied()
     }
 
     /// The origins with at least one applied operation, oldest first.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Origin, u64)> {
-        self.known.iter().map(|(origin, applied)| (*origin, *applied)).filter(|(_, applied)| *applied > 0)
+        self.applied.iter().map(|(origin, applied)| (*origin, *applied)).filter(|(_, applied)| *applied > 0)
     }
 }
 
@@ -65,18 +65,18 @@ mod tests {
 
     #[test]
     fn the_limit_evicts_the_oldest_origin_that_no_peer_mentions() {
-        let mut forgotten = Forgotten::default();
+        let mut forgotten = ForgottenOrigins::default();
         let many = MAX_FORGOTTEN_ORIGINS as u64;
-        (0..many).for_each(|n| forgotten.remember(Origin(n), n + 1));
-        forgotten.remember(Origin(0), 0);
+        (0..many).for_each(|n| forgotten.record(Origin(n), n + 1));
+        forgotten.record(Origin(0), 0);
         assert_eq!(forgotten.get(Origin(0)), Some(1), "a recorded number never decreases");
         forgotten.shrink(MAX_FORGOTTEN_ORIGINS, |_| false);
         assert_eq!(forgotten.iter().count(), MAX_FORGOTTEN_ORIGINS, "nothing is evicted at the limit");
-        forgotten.remember(Origin(many), 7);
+        forgotten.record(Origin(many), 7);
         forgotten.shrink(MAX_FORGOTTEN_ORIGINS, |origin| origin <= Origin(1));
         assert_eq!(forgotten.get(Origin(0)), Some(1), "a mentioned origin is kept");
         assert_eq!((forgotten.get(Origin(1)), forgotten.get(Origin(2))), (Some(2), None));
         assert_eq!(forgotten.iter().count(), MAX_FORGOTTEN_ORIGINS);
-        assert_eq!(forgotten.recall(Origin(many)), Some(7));
+        assert_eq!(forgotten.remove(Origin(many)), Some(7));
     }
 }

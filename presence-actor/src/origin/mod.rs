@@ -11,7 +11,7 @@
 //! vector.
 
 mod forgotten;
-pub(crate) mod inbox;
+pub(crate) mod op_buffer;
 pub(crate) mod oplog;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,12 +20,12 @@ use std::ops::Deref;
 use crdts::VClock;
 use headcount_cluster::Origin;
 
-use self::forgotten::Forgotten;
-use self::inbox::Inbox;
+use self::forgotten::ForgottenOrigins;
+use self::op_buffer::OpBuffer;
 use self::oplog::Oplog;
 use crate::dot::OriginIx;
-use crate::life::Age;
-use crate::store::authors::{Authors, Standing};
+use crate::store::authors::{Authors, OriginStatus};
+use crate::uptime::Uptime;
 
 /// One origin.
 #[derive(Debug)]
@@ -34,9 +34,9 @@ pub(crate) struct OriginState {
     /// Sequence number of the last applied operation.
     pub(crate) applied: u64,
     /// Whether the membership layer has reported it. If not, no other component will ever declare it Gone.
-    pub(crate) member: bool,
+    pub(crate) is_member: bool,
     pub(crate) log: Oplog,
-    pub(crate) inbox: Inbox,
+    pub(crate) buffer: OpBuffer,
 }
 
 /// All origins that this node knows and has not forgotten.
@@ -51,7 +51,7 @@ pub(crate) struct Origins {
     gone: BTreeSet<Origin>,
     /// Those that have written anything.
     written: BTreeSet<Origin>,
-    pub(crate) forgotten: Forgotten,
+    pub(crate) forgotten: ForgottenOrigins,
     /// The same origins under the same indices, with the data needed to read entries.
     authors: Authors,
 }
@@ -67,16 +67,16 @@ impl Deref for Origins {
 
 impl Origins {
     /// Returns the index of an origin. A new origin starts as hidden since `now`.
-    pub(crate) fn intern(&mut self, origin: Origin, now: Age) -> OriginIx {
+    pub(crate) fn intern(&mut self, origin: Origin, now: Uptime) -> OriginIx {
         if let Some(ix) = self.by_origin.get(&origin) {
             return *ix;
         }
-        let (standing, applied) = match self.forgotten.recall(origin) {
-            Some(applied) => (Standing::Gone, applied),
-            None => (Standing::Hidden { since: now }, 0),
+        let (status, applied) = match self.forgotten.remove(origin) {
+            Some(applied) => (OriginStatus::Gone, applied),
+            None => (OriginStatus::Hidden { since: now }, 0),
         };
-        let (log, inbox) = (Oplog::default(), Inbox::default());
-        let state = OriginState { origin, applied, member: false, log, inbox };
+        let (log, buffer) = (Oplog::default(), OpBuffer::default());
+        let state = OriginState { origin, applied, is_member: false, log, buffer };
         let ix = if let Some(ix) = self.dormant.remove(&origin).or_else(|| self.free.pop()) {
             *self.get_mut(ix) = state;
             ix
@@ -84,9 +84,9 @@ impl Origins {
             self.list.push(state);
             OriginIx::new(self.list.len() - 1)
         };
-        self.authors.enter(ix, origin, standing);
+        self.authors.register(ix, origin, status);
         self.by_origin.insert(origin, ix);
-        if standing == Standing::Gone {
+        if status == OriginStatus::Gone {
             self.gone.insert(origin);
         }
         if applied > 0 {
@@ -96,61 +96,61 @@ impl Origins {
     }
 
     /// The index of an origin under which this node writes from now on.
-    pub(crate) fn intern_own(&mut self, origin: Origin, now: Age) -> OriginIx {
+    pub(crate) fn intern_own(&mut self, origin: Origin, now: Uptime) -> OriginIx {
         let ix = self.intern(origin, now);
-        self.set_standing(ix, Standing::Up);
-        self.get_mut(ix).member = true;
+        self.set_status(ix, OriginStatus::Up);
+        self.get_mut(ix).is_member = true;
         ix
     }
 
     /// Records that all of a Gone origin's ephemeral entries have been dropped. It can add no more.
-    pub(crate) fn set_bare(&mut self, ix: OriginIx) {
-        self.authors.set_bare(ix);
+    pub(crate) fn mark_purged(&mut self, ix: OriginIx) {
+        self.authors.mark_purged(ix);
     }
 
     /// Takes an origin that is Gone out of the vector. It is dormant until it is [released](Self::release).
     pub(crate) fn forget(&mut self, ix: OriginIx) {
-        self.set_bare(ix);
+        self.mark_purged(ix);
         let OriginState { origin, applied, .. } = *self.get(ix);
-        debug_assert_eq!(self.standing(ix), Standing::Gone, "{origin} must be Gone before it is forgotten");
+        debug_assert_eq!(self.status(ix), OriginStatus::Gone, "{origin} must be Gone before it is forgotten");
         self.by_origin.remove(&origin);
         self.gone.remove(&origin);
         self.written.remove(&origin);
         self.dormant.insert(origin, ix);
-        self.forgotten.remember(origin, applied);
+        self.forgotten.record(origin, applied);
     }
 
     /// Frees the indices of dormant origins that are no longer referenced.
-    pub(crate) fn release(&mut self, is_named: impl Fn(OriginIx) -> bool) {
-        let released: BTreeMap<Origin, OriginIx> = self.dormant.extract_if(.., |_, ix| !is_named(*ix)).collect();
+    pub(crate) fn release(&mut self, is_referenced: impl Fn(OriginIx) -> bool) {
+        let released: BTreeMap<Origin, OriginIx> = self.dormant.extract_if(.., |_, ix| !is_referenced(*ix)).collect();
         if !released.is_empty() {
             self.free.extend(released.values());
             // Their last entries were only just removed.
-            self.forgotten.renew(|origin| released.contains_key(&origin));
+            self.forgotten.refresh(|origin| released.contains_key(&origin));
         }
     }
 
     /// Drops the oldest records beyond `cap`, except those of origins that are dormant or still mentioned.
-    pub(crate) fn shrink_forgotten(&mut self, cap: usize, is_spoken_of: impl Fn(Origin) -> bool) {
+    pub(crate) fn shrink_forgotten(&mut self, cap: usize, is_mentioned: impl Fn(Origin) -> bool) {
         let cap = cap + self.dormant.len();
-        self.forgotten.shrink(cap, |origin| self.dormant.contains_key(&origin) || is_spoken_of(origin));
+        self.forgotten.shrink(cap, |origin| self.dormant.contains_key(&origin) || is_mentioned(origin));
     }
 
     pub(crate) fn is_dormant(&self, ix: OriginIx) -> bool {
         self.dormant.contains_key(&self.name(ix))
     }
 
-    pub(crate) fn any_dormant(&self) -> bool {
+    pub(crate) fn has_dormant(&self) -> bool {
         !self.dormant.is_empty()
     }
 
     /// The index by which entries name an origin, dormant or not.
-    pub(crate) fn author(&self, origin: Origin) -> Option<OriginIx> {
+    pub(crate) fn find_author(&self, origin: Origin) -> Option<OriginIx> {
         self.find(origin).or_else(|| self.dormant.get(&origin).copied())
     }
 
     /// Drops the logs of all origins but one.
-    pub(crate) fn clear_logs_but(&mut self, kept: OriginIx) {
+    pub(crate) fn clear_logs_except(&mut self, kept: OriginIx) {
         for ix in self.by_origin.values().filter(|ix| **ix != kept) {
             self.list[ix.index()].log.clear();
         }
@@ -170,7 +170,7 @@ impl Origins {
     /// Whether an origin is known to be Gone, forgotten or not.
     pub(crate) fn is_gone(&self, origin: Origin) -> bool {
         match self.find(origin) {
-            Some(ix) => self.standing(ix) == Standing::Gone,
+            Some(ix) => self.status(ix) == OriginStatus::Gone,
             None => self.forgotten.get(origin).is_some(),
         }
     }
@@ -233,9 +233,9 @@ impl Origins {
         vector
     }
 
-    pub(crate) fn set_standing(&mut self, ix: OriginIx, standing: Standing) {
-        self.authors.set_standing(ix, standing);
-        if standing == Standing::Gone {
+    pub(crate) fn set_status(&mut self, ix: OriginIx, status: OriginStatus) {
+        self.authors.set_status(ix, status);
+        if status == OriginStatus::Gone {
             self.gone.insert(self.name(ix));
         }
     }

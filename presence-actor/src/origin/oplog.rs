@@ -12,7 +12,7 @@ use headcount_cluster::knobs::Knob;
 const SEGMENT_BYTES: usize = 64 * 1024;
 
 #[derive(Debug)]
-struct Segment {
+struct LogSegment {
     /// Sequence number of its first operation.
     first: u64,
     bytes: Vec<u8>,
@@ -21,10 +21,10 @@ struct Segment {
     /// The gossip round of its last operation.
     round: u64,
     /// Whether the segment is closed to appends.
-    sealed: bool,
+    closed: bool,
 }
 
-impl Segment {
+impl LogSegment {
     fn last(&self) -> u64 {
         self.first + self.ends.len() as u64 - 1
     }
@@ -36,7 +36,7 @@ impl Segment {
 
 /// A run of operations.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Run<'a> {
+pub(crate) struct OpRun<'a> {
     /// Sequence number of the first.
     pub(crate) first: u64,
     /// How many.
@@ -48,7 +48,7 @@ pub(crate) struct Run<'a> {
 /// The operations that are kept of one origin.
 #[derive(Debug, Default)]
 pub(crate) struct Oplog {
-    segments: VecDeque<Segment>,
+    segments: VecDeque<LogSegment>,
     bytes: usize,
 }
 
@@ -59,12 +59,18 @@ impl Oplog {
         if self.segments.back().is_some_and(|last| last.last() + 1 != seq) {
             self.clear();
         }
-        let roomy = self
+        let has_room = self
             .segments
             .back()
-            .is_some_and(|last| !last.sealed && last.bytes.len() < Knob::LogSegmentBytes.cap(SEGMENT_BYTES));
-        if !roomy {
-            self.segments.push_back(Segment { first: seq, bytes: Vec::new(), ends: Vec::new(), round, sealed: false });
+            .is_some_and(|last| !last.closed && last.bytes.len() < Knob::LogSegmentBytes.cap(SEGMENT_BYTES));
+        if !has_room {
+            self.segments.push_back(LogSegment {
+                first: seq,
+                bytes: Vec::new(),
+                ends: Vec::new(),
+                round,
+                closed: false,
+            });
         }
         let segment = self.segments.back_mut().expect("a segment was just added if there was none");
         segment.round = round;
@@ -75,9 +81,9 @@ impl Oplog {
     }
 
     /// Closes the last segment, so that the current contents can be pruned regardless of later appends.
-    pub(crate) fn seal(&mut self) {
+    pub(crate) fn close_segment(&mut self) {
         if let Some(segment) = self.segments.back_mut() {
-            segment.sealed = true;
+            segment.closed = true;
         }
     }
 
@@ -98,12 +104,12 @@ impl Oplog {
     }
 
     /// Whether all operations from `seq` to `applied` are held.
-    pub(crate) fn reaches(&self, seq: u64, applied: u64) -> bool {
+    pub(crate) fn covers(&self, seq: u64, applied: u64) -> bool {
         seq > applied || self.first().is_some_and(|first| first <= seq)
     }
 
     /// The contiguous operations from `seq` up to at most `until` that fit in `max_bytes`, but at least one.
-    pub(crate) fn run(&self, seq: u64, until: u64, max_bytes: usize) -> Option<Run<'_>> {
+    pub(crate) fn run(&self, seq: u64, until: u64, max_bytes: usize) -> Option<OpRun<'_>> {
         if seq > until {
             return None;
         }
@@ -114,10 +120,10 @@ impl Oplog {
             return None;
         }
         let start = segment.start_of(index);
-        let most = (until - seq + 1).min((segment.ends.len() - index) as u64) as usize;
-        let ends = &segment.ends[index..index + most];
+        let max_count = (until - seq + 1).min((segment.ends.len() - index) as u64) as usize;
+        let ends = &segment.ends[index..index + max_count];
         let fitting = ends.partition_point(|end| *end as usize - start <= max_bytes).max(1);
-        Some(Run { first: seq, count: fitting as u64, bytes: &segment.bytes[start..ends[fitting - 1] as usize] })
+        Some(OpRun { first: seq, count: fitting as u64, bytes: &segment.bytes[start..ends[fitting - 1] as usize] })
     }
 
     /// Prunes whole segments whose operations all have numbers up to `seq` and came before a gossip round.
@@ -169,9 +175,9 @@ mod tests {
         let first = log.first().unwrap();
         assert!(first > 1 && first <= 101);
         assert!(log.bytes() < bytes);
-        assert!(!log.reaches(first - 1, 200));
-        assert!(log.reaches(first, 200));
-        assert!(log.reaches(201, 200), "nothing is missing beyond what was applied");
+        assert!(!log.covers(first - 1, 200));
+        assert!(log.covers(first, 200));
+        assert!(log.covers(201, 200), "nothing is missing beyond what was applied");
         log.prune_through(200, u64::MAX);
         assert_eq!((log.bytes(), log.first()), (0, None));
     }
@@ -179,7 +185,7 @@ mod tests {
     #[test]
     fn a_closed_segment_is_pruned_regardless_of_later_appends() {
         let mut log = log(1, 3, 10);
-        log.seal();
+        log.close_segment();
         log.append(4, 9, |bytes| bytes.push(4));
         log.prune_through(4, 9);
         assert_eq!((log.first(), log.bytes()), (Some(4), 1));

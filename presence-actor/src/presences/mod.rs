@@ -4,9 +4,9 @@
 //! tracked session is one field: the 32 digits of its [`PresenceRef`], followed by the key it is tracked under. The
 //! value is its metadata. Keys with this prefix are reserved.
 
-mod copied;
+pub(crate) mod keys;
 mod present;
-pub(crate) mod rows;
+mod topic_copy;
 
-pub(crate) use self::copied::Copied;
 pub use self::present::{Diff, PresenceRef, Presences, Present};
+pub(crate) use self::topic_copy::TopicCopy;

@@ -19,7 +19,7 @@ use crate::blob::Blob;
 pub const DIRECT_PREFIX: &[u8] = b"\0headcount:";
 
 /// The direct topic for replies. Each reply identifies its request, so they need no ordering.
-pub const REPLIES: &[u8] = b"\0headcount:reply";
+pub const REPLY_TOPIC: &[u8] = b"\0headcount:reply";
 
 /// Whether a topic is a direct one.
 pub(crate) fn is_direct(topic: &[u8]) -> bool {
@@ -40,9 +40,9 @@ impl DirectMessage {
 
 /// The result of sending a message to one peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Sent {
+pub enum SendOutcome {
     /// The message is queued for the link.
-    Queued(Losses),
+    Queued(LossCount),
     /// There is no link.
     NotLinked,
     /// The peer's queue is full (`peer_queue_bytes`).
@@ -57,11 +57,11 @@ pub enum Sent {
 /// The number of peer losses so far, used as a logical clock. A loss affects only messages that were queued for that
 /// peer before it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Losses(pub u64);
+pub struct LossCount(pub u64);
 
 /// An event for the shell. Events are delivered in the order in which they occurred.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Arrival {
+pub enum DirectEvent {
     /// A message of a peer.
     Message {
         /// The peer's name.
@@ -79,7 +79,7 @@ pub enum Arrival {
         /// The peer.
         peer: Origin,
         /// The loss count, including this one.
-        losses: Losses,
+        losses: LossCount,
     },
     /// Messages of a peer may be missing here.
     Gap,
@@ -87,49 +87,49 @@ pub enum Arrival {
 
 /// The receivers of direct topics, and the buffer of incoming events.
 #[derive(Debug, Default)]
-pub(crate) struct Direct {
+pub(crate) struct DirectTopics {
     /// The topics that this node receives.
-    here: BTreeSet<Blob>,
+    local_topics: BTreeSet<Blob>,
     /// The topics that peers last reported receiving. Kept after a link closes, so that an unreachable peer is reported
     /// as missing.
-    there: BTreeMap<Blob, BTreeMap<NodeId, Origin>>,
+    peer_topics: BTreeMap<Blob, BTreeMap<NodeId, Origin>>,
     /// Peers to which something was sent since they were last lost.
     addressed: BTreeSet<Origin>,
-    losses: Losses,
-    arrivals: Vec<Arrival>,
+    losses: LossCount,
+    events: Vec<DirectEvent>,
 }
 
-impl Direct {
+impl DirectTopics {
     /// Makes this node a receiver of a topic. Returns whether that is new.
-    pub(crate) fn receive(&mut self, topic: &[u8]) -> bool {
-        self.here.insert(topic.into())
+    pub(crate) fn subscribe(&mut self, topic: &[u8]) -> bool {
+        self.local_topics.insert(topic.into())
     }
 
     /// Stops receiving a topic. Returns whether this node was receiving it.
-    pub(crate) fn end(&mut self, topic: &[u8]) -> bool {
-        self.here.remove(topic)
+    pub(crate) fn unsubscribe(&mut self, topic: &[u8]) -> bool {
+        self.local_topics.remove(topic)
     }
 
     /// The topics that this node receives.
-    pub(crate) fn here(&self) -> impl Iterator<Item = &Blob> {
-        self.here.iter()
+    pub(crate) fn local_topics(&self) -> impl Iterator<Item = &Blob> {
+        self.local_topics.iter()
     }
 
     /// Records whether a peer receives a topic. Between two incarnations of a node, the most recent report wins.
-    pub(crate) fn set(&mut self, peer: &Member, topic: &[u8], receives: bool) {
+    pub(crate) fn set_receiver(&mut self, peer: &Member, topic: &[u8], receives: bool) {
         if receives {
-            self.there.entry(topic.into()).or_default().insert(peer.node.clone(), peer.origin());
-        } else if let Some(peers) = self.there.get_mut(topic) {
+            self.peer_topics.entry(topic.into()).or_default().insert(peer.node.clone(), peer.origin());
+        } else if let Some(peers) = self.peer_topics.get_mut(topic) {
             peers.retain(|_, origin| *origin != peer.origin());
             if peers.is_empty() {
-                self.there.remove(topic);
+                self.peer_topics.remove(topic);
             }
         }
     }
 
     /// Forgets what a peer receives.
     pub(crate) fn forget(&mut self, peer: Origin) {
-        self.there.retain(|_, peers| {
+        self.peer_topics.retain(|_, peers| {
             peers.retain(|_, origin| *origin != peer);
             !peers.is_empty()
         });
@@ -137,43 +137,43 @@ impl Direct {
 
     /// The peers that receive a topic.
     pub(crate) fn receivers(&self, topic: &[u8]) -> impl Iterator<Item = (&NodeId, Origin)> {
-        self.there.get(topic).into_iter().flatten().map(|(node, origin)| (node, *origin))
+        self.peer_topics.get(topic).into_iter().flatten().map(|(node, origin)| (node, *origin))
     }
 
     /// The peer with this name, when it receives a topic.
     pub(crate) fn receiver(&self, topic: &[u8], node: &NodeId) -> Option<Origin> {
-        self.there.get(topic)?.get(node).copied()
+        self.peer_topics.get(topic)?.get(node).copied()
     }
 
     /// Records that a message was queued for a peer.
-    pub(crate) fn queued(&mut self, peer: Origin) -> Sent {
+    pub(crate) fn record_queued(&mut self, peer: Origin) -> SendOutcome {
         self.addressed.insert(peer);
-        Sent::Queued(self.losses)
+        SendOutcome::Queued(self.losses)
     }
 
     /// Records that messages in flight to and from a peer may be lost.
-    pub(crate) fn lose(&mut self, peer: Origin) {
+    pub(crate) fn record_loss(&mut self, peer: Origin) {
         if self.addressed.remove(&peer) {
             self.losses.0 += 1;
-            self.arrivals.push(Arrival::Lost { peer, losses: self.losses });
+            self.events.push(DirectEvent::Lost { peer, losses: self.losses });
         }
     }
 
     /// Messages of a peer may be missing.
-    pub(crate) fn tell_gap(&mut self) {
-        if !self.here.is_empty() {
-            self.arrivals.push(Arrival::Gap);
+    pub(crate) fn notify_gap(&mut self) {
+        if !self.local_topics.is_empty() {
+            self.events.push(DirectEvent::Gap);
         }
     }
 
     /// Buffers a message received in a frame.
-    pub(crate) fn arrive(&mut self, node: NodeId, from: Origin, frame: &Bytes, topic: &[u8], payload: &[u8]) {
-        let [topic, payload] = [topic, payload].map(|part| message::keep(frame, part));
-        self.arrivals.push(Arrival::Message { node, from, topic, payload });
+    pub(crate) fn push_message(&mut self, node: NodeId, from: Origin, frame: &Bytes, topic: &[u8], payload: &[u8]) {
+        let [topic, payload] = [topic, payload].map(|part| message::share_or_copy(frame, part));
+        self.events.push(DirectEvent::Message { node, from, topic, payload });
     }
 
     /// Drains the events received since the last call.
-    pub(crate) fn take_arrivals(&mut self) -> Vec<Arrival> {
-        std::mem::take(&mut self.arrivals)
+    pub(crate) fn take_events(&mut self) -> Vec<DirectEvent> {
+        std::mem::take(&mut self.events)
     }
 }

@@ -12,15 +12,15 @@ pub const SHARD_PREFIX: &[u8] = b"\0shard:";
 /// A callback subscriber. It is called under the state lock, so it must not block or access the state.
 pub trait Listener: Debug + Send + Sync {
     /// Receives a message.
-    fn hear(&self, message: &mut Passing<'_>);
+    fn on_message(&self, message: &mut ListenerMessage<'_>);
 
     /// Reports that messages for this listener were lost.
-    fn miss(&self);
+    fn on_gap(&self);
 }
 
 /// A message being delivered to the listeners of one topic or pattern.
 #[derive(Debug)]
-pub struct Passing<'a> {
+pub struct ListenerMessage<'a> {
     /// The topic that it was published to.
     pub topic: &'a [u8],
     /// The pattern that has matched, for listeners by pattern.

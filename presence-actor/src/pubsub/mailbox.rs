@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use crate::limits::MAX_MAILBOX_BYTES;
 
 /// An event type that can represent a gap.
-pub trait Lossy {
+pub trait MailboxEvent {
     /// The event that reports `missed` dropped events.
     fn gap(missed: u64) -> Self;
 
@@ -29,7 +29,7 @@ struct Queue<E> {
     waker: Option<Waker>,
 }
 
-impl<E: Lossy> Queue<E> {
+impl<E: MailboxEvent> Queue<E> {
     fn push(&mut self, event: E) {
         self.bytes += event.bytes();
         self.events.push_back(event);
@@ -49,7 +49,7 @@ pub struct Mailbox<E> {
     capacity: usize,
 }
 
-impl<E: Lossy> Mailbox<E> {
+impl<E: MailboxEvent> Mailbox<E> {
     /// A queue of at most `capacity` events.
     pub fn new(capacity: usize) -> Self {
         let queue = Queue { events: VecDeque::new(), bytes: 0, missed: 0, closed: false, waker: None };

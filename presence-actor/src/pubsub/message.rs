@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::raw::Raw;
 
 /// Slices of at least this many bytes share their source buffer instead of being copied.
-pub(crate) const SHARED_BYTES: usize = 32 * 1024;
+pub(crate) const MIN_SHARED_BYTES: usize = 32 * 1024;
 
 /// A message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,7 +32,7 @@ pub(crate) fn encode(topic: &[u8], payload: &[&[u8]]) -> Bytes {
 
 /// The topic of an encoded [`Message`].
 pub(crate) fn topic_of(mut message: &[u8]) -> &[u8] {
-    match codec::take(&mut message) {
+    match codec::decode_next(&mut message) {
         Ok(Raw(topic)) => topic,
         Err(error) => unreachable!("this node encoded the message itself: {error}"),
     }
@@ -40,8 +40,8 @@ pub(crate) fn topic_of(mut message: &[u8]) -> &[u8] {
 
 /// Returns an owned slice of `whole`. A large slice shares its memory. A small one is copied, because it would
 /// otherwise keep all of `whole` alive, which may be a link's read buffer.
-pub(crate) fn keep(whole: &Bytes, part: &[u8]) -> Bytes {
-    if part.len() < SHARED_BYTES { Bytes::copy_from_slice(part) } else { whole.slice_ref(part) }
+pub(crate) fn share_or_copy(whole: &Bytes, part: &[u8]) -> Bytes {
+    if part.len() < MIN_SHARED_BYTES { Bytes::copy_from_slice(part) } else { whole.slice_ref(part) }
 }
 
 #[cfg(test)]

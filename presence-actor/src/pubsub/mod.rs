@@ -10,13 +10,13 @@ pub(crate) mod interest;
 pub(crate) mod listener;
 mod mailbox;
 pub(crate) mod message;
-mod names;
 mod patterns;
 mod subscribers;
 mod subscription;
+mod topic_map;
 pub(crate) mod topics;
 
-pub use self::interest::Kind;
-pub use self::mailbox::{Lossy, Mailbox};
+pub use self::interest::SubscriptionKind;
+pub use self::mailbox::{Mailbox, MailboxEvent};
 pub use self::subscribers::Subscribers;
 pub use self::subscription::{Event, Subscription};

@@ -9,17 +9,17 @@ use std::collections::BTreeMap;
 
 use super::glob;
 use crate::blob::Blob;
-use crate::rows::Rows;
+use crate::segmented_map::SegmentedMap;
 
 /// Values keyed by pattern.
 #[derive(Debug)]
-pub(crate) struct Patterns<V> {
+pub(crate) struct PatternMap<V> {
     seed: u64,
     /// Keyed by prefix length, then prefix, then pattern. No inner map is empty.
-    by_length: BTreeMap<usize, Rows<Rows<V>>>,
+    by_length: BTreeMap<usize, SegmentedMap<SegmentedMap<V>>>,
 }
 
-impl<V> Patterns<V> {
+impl<V> PatternMap<V> {
     /// Creates an empty map that hashes with `seed`.
     pub(crate) fn new(seed: u64) -> Self {
         Self { seed, by_length: BTreeMap::new() }
@@ -42,16 +42,16 @@ impl<V> Patterns<V> {
     /// Returns the value for a pattern, inserting the result of `make` if there is none.
     pub(crate) fn get_or_insert_with(&mut self, pattern: &[u8], make: impl FnOnce() -> V) -> &mut V {
         let (prefix, seed) = (glob::literal_prefix(pattern), self.seed);
-        let prefixes = self.by_length.entry(prefix.len()).or_insert_with(|| Rows::new(seed));
-        prefixes.get_or_insert_with(prefix, || Rows::new(seed)).get_or_insert_with(pattern, make)
+        let prefixes = self.by_length.entry(prefix.len()).or_insert_with(|| SegmentedMap::new(seed));
+        prefixes.get_or_insert_with(prefix, || SegmentedMap::new(seed)).get_or_insert_with(pattern, make)
     }
 
     pub(crate) fn remove(&mut self, pattern: &[u8]) {
         let prefix = glob::literal_prefix(pattern);
         let Some(prefixes) = self.by_length.get_mut(&prefix.len()) else { return };
-        let Some(alike) = prefixes.get_mut(prefix) else { return };
-        alike.remove(pattern);
-        if alike.is_empty() {
+        let Some(group) = prefixes.get_mut(prefix) else { return };
+        group.remove(pattern);
+        if group.is_empty() {
             prefixes.remove(prefix);
         }
         if prefixes.is_empty() {
@@ -62,9 +62,9 @@ impl<V> Patterns<V> {
     /// Retains the values for which `keep` returns true.
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(&mut V) -> bool) {
         self.by_length.retain(|_, prefixes| {
-            prefixes.retain(|_, alike| {
-                alike.retain(|_, value| keep(value));
-                !alike.is_empty()
+            prefixes.retain(|_, group| {
+                group.retain(|_, value| keep(value));
+                !group.is_empty()
             });
             !prefixes.is_empty()
         });
@@ -72,14 +72,14 @@ impl<V> Patterns<V> {
 
     /// All patterns and their values, in an order determined by the seed and the history of changes.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Blob, &V)> {
-        self.by_length.values().flat_map(Rows::values).flat_map(Rows::iter)
+        self.by_length.values().flat_map(SegmentedMap::values).flat_map(SegmentedMap::iter)
     }
 
     /// The values of the patterns that match a topic.
     pub(crate) fn matching<'a>(&'a self, topic: &'a [u8]) -> impl Iterator<Item = &'a V> {
         let lengths = self.by_length.range(..=topic.len());
-        let alike = lengths.filter_map(|(length, prefixes)| prefixes.get(&topic[..*length]));
-        alike.flat_map(Rows::iter).filter(|(pattern, _)| glob::matches(pattern, topic)).map(|(_, value)| value)
+        let group = lengths.filter_map(|(length, prefixes)| prefixes.get(&topic[..*length]));
+        group.flat_map(SegmentedMap::iter).filter(|(pattern, _)| glob::matches(pattern, topic)).map(|(_, value)| value)
     }
 }
 
@@ -118,7 +118,7 @@ mod tests {
         fn matching_finds_the_same_patterns_as_a_linear_search(
             steps in prop::collection::vec(step(), 0..200), topics in prop::collection::vec(topic(), 50),
         ) {
-            let (mut patterns, mut model) = (Patterns::new(1), BTreeMap::new());
+            let (mut patterns, mut model) = (PatternMap::new(1), BTreeMap::new());
             for (n, step) in steps.iter().enumerate() {
                 match step {
                     Step::Put(pattern) => {

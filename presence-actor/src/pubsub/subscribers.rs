@@ -11,8 +11,8 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::interest::Kind;
-use super::topics::{Family, Topics};
+use super::interest::SubscriptionKind;
+use super::topics::{HandleId, Topics};
 use super::{Event, Mailbox, Subscription};
 use crate::blob::Blob;
 use crate::dot::Owner;
@@ -20,20 +20,24 @@ use crate::error::Result;
 use crate::limits::Limits;
 
 /// Called with a name that has lost its last local subscriber.
-type Abandoned = Box<dyn Fn(Kind, &[u8]) + Send + Sync>;
+type OnUnsubscribed = Box<dyn Fn(SubscriptionKind, &[u8]) + Send + Sync>;
 
 /// Subscribers by topic and pattern.
 pub struct Subscribers {
     topics: Mutex<Topics>,
     limits: Limits,
-    abandoned: Abandoned,
+    on_unsubscribed: OnUnsubscribed,
 }
 
 impl Subscribers {
     /// Creates an empty registry that hashes names with `seed`. `on_unsubscribed` is called under a lock with each name
     /// that loses its last subscriber, and must not call back into the registry.
-    pub fn new(limits: Limits, seed: u64, abandoned: impl Fn(Kind, &[u8]) + Send + Sync + 'static) -> Arc<Self> {
-        Arc::new(Self { topics: Mutex::new(Topics::new(seed)), limits, abandoned: Box::new(abandoned) })
+    pub fn new(
+        limits: Limits,
+        seed: u64,
+        on_unsubscribed: impl Fn(SubscriptionKind, &[u8]) + Send + Sync + 'static,
+    ) -> Arc<Self> {
+        Arc::new(Self { topics: Mutex::new(Topics::new(seed)), limits, on_unsubscribed: Box::new(on_unsubscribed) })
     }
 
     /// Adds a subscriber to a name, for a handle (`handle_id`) and its session (zero for none). `on_added` receives
@@ -44,32 +48,34 @@ impl Subscribers {
     /// [`Error::TooLarge`](crate::Error::TooLarge), [`Error::TooMany`](crate::Error::TooMany).
     pub fn subscribe<R>(
         self: &Arc<Self>,
-        kind: Kind,
+        kind: SubscriptionKind,
         name: &[u8],
-        family: u64,
+        handle_id: u64,
         session: u32,
-        added: impl FnOnce(bool) -> R,
+        on_added: impl FnOnce(bool) -> R,
     ) -> Result<(Subscription, R)> {
         self.limits.check_topic(name)?;
         let mut topics = self.topics.lock();
         self.limits.check_subscriptions(topics.count())?;
         let mailbox = Arc::new(Mailbox::new(self.limits.subscriber_queue));
         let is_first = topics.subscribers(kind, name) == 0;
-        let id = topics.add(kind, name, Family(family), owner_of(session), Arc::clone(&mailbox));
-        let result = added(is_first);
+        let id = topics.add(kind, name, HandleId(handle_id), owner_of(session), Arc::clone(&mailbox));
+        let result = on_added(is_first);
         drop(topics);
-        let (all, name): (Weak<Self>, Box<[u8]>) = (Arc::downgrade(self), name.into());
+        let (registry, name): (Weak<Self>, Box<[u8]>) = (Arc::downgrade(self), name.into());
         let subscription = Subscription::new(mailbox, move || {
-            if let Some(all) = all.upgrade() {
-                all.change(kind, &name, |topics| usize::from(topics.remove(kind, &name, id)));
+            if let Some(registry) = registry.upgrade() {
+                registry.change(kind, &name, |topics| usize::from(topics.remove(kind, &name, id)));
             }
         });
         Ok((subscription, result))
     }
 
     /// Ends the subscriptions to a topic that a handle made. Returns how many there were.
-    pub fn unsubscribe(&self, topic: &[u8], family: u64) -> usize {
-        self.change(Kind::Topic, topic, |topics| topics.remove_family(Kind::Topic, topic, Family(family)))
+    pub fn unsubscribe(&self, topic: &[u8], handle_id: u64) -> usize {
+        self.change(SubscriptionKind::Topic, topic, |topics| {
+            topics.remove_by_handle(SubscriptionKind::Topic, topic, HandleId(handle_id))
+        })
     }
 
     /// Ends a session's subscriptions.
@@ -77,7 +83,7 @@ impl Subscribers {
         let mut topics = self.topics.lock();
         for (kind, name) in topics.remove_session(owner_of(session)) {
             if topics.subscribers(kind, &name) == 0 {
-                (self.abandoned)(kind, &name);
+                (self.on_unsubscribed)(kind, &name);
             }
         }
     }
@@ -88,20 +94,20 @@ impl Subscribers {
     }
 
     /// Every name with a subscriber.
-    pub fn names(&self) -> Vec<(Kind, Bytes)> {
+    pub fn names(&self) -> Vec<(SubscriptionKind, Bytes)> {
         self.topics.lock().names().map(|(kind, name, _)| (kind, Blob::to_bytes(name))).collect()
     }
 
     /// Hands an event to all subscribers of exactly this topic or pattern.
-    pub fn deliver(&self, kind: Kind, name: &[u8], event: &Event) {
+    pub fn deliver(&self, kind: SubscriptionKind, name: &[u8], event: &Event) {
         self.topics.lock().deliver_to(kind, name, event);
     }
 
-    fn change(&self, kind: Kind, name: &[u8], change: impl FnOnce(&mut Topics) -> usize) -> usize {
+    fn change(&self, kind: SubscriptionKind, name: &[u8], change: impl FnOnce(&mut Topics) -> usize) -> usize {
         let mut topics = self.topics.lock();
         let ended = change(&mut topics);
         if ended > 0 && topics.subscribers(kind, name) == 0 {
-            (self.abandoned)(kind, name);
+            (self.on_unsubscribed)(kind, name);
         }
         ended
     }
@@ -131,20 +137,22 @@ mod tests {
     #[test]
     fn the_backend_is_notified_of_the_first_and_last_subscriber() {
         let abandoned = Arc::new(Mutex::new(Vec::new()));
-        let heard = Arc::clone(&abandoned);
-        let all = Subscribers::new(Limits::default(), 0, move |kind, name| heard.lock().push((kind, name.to_vec())));
-        let (mut first, is_first) = all.subscribe(Kind::Topic, b"t", 1, 0, |is_first| is_first).unwrap();
+        let recorded = Arc::clone(&abandoned);
+        let registry =
+            Subscribers::new(Limits::default(), 0, move |kind, name| recorded.lock().push((kind, name.to_vec())));
+        let (mut first, is_first) =
+            registry.subscribe(SubscriptionKind::Topic, b"t", 1, 0, |is_first| is_first).unwrap();
         assert!(is_first);
-        let (second, is_first) = all.subscribe(Kind::Topic, b"t", 2, 0, |is_first| is_first).unwrap();
+        let (second, is_first) = registry.subscribe(SubscriptionKind::Topic, b"t", 2, 0, |is_first| is_first).unwrap();
         assert!(!is_first);
-        all.deliver(Kind::Topic, b"t", &message("m"));
-        all.deliver(Kind::Pattern, b"t", &message("not for a topic"));
+        registry.deliver(SubscriptionKind::Topic, b"t", &message("m"));
+        registry.deliver(SubscriptionKind::Pattern, b"t", &message("not for a topic"));
         assert_eq!(first.next().now_or_never(), Some(Some(message("m"))));
         assert_eq!(first.next().now_or_never(), None);
         drop(second);
         assert_eq!(abandoned.lock().len(), 0);
-        assert_eq!(all.unsubscribe(b"t", 1), 1);
-        assert_eq!(*abandoned.lock(), [(Kind::Topic, b"t".to_vec())]);
+        assert_eq!(registry.unsubscribe(b"t", 1), 1);
+        assert_eq!(*abandoned.lock(), [(SubscriptionKind::Topic, b"t".to_vec())]);
         assert_eq!(first.next().now_or_never(), Some(None), "the subscription has ended");
         drop(first);
         assert_eq!(abandoned.lock().len(), 1, "the backend is notified only once");
@@ -152,22 +160,22 @@ mod tests {
 
     #[test]
     fn queued_messages_are_delivered_after_unsubscribe() {
-        let all = Subscribers::new(Limits::default(), 0, |_, _| {});
-        let (mut subscription, ()) = all.subscribe(Kind::Topic, b"t", 1, 0, |_| ()).unwrap();
-        all.deliver(Kind::Topic, b"t", &message("before"));
-        assert_eq!(all.unsubscribe(b"t", 1), 1);
-        all.deliver(Kind::Topic, b"t", &message("after"));
+        let registry = Subscribers::new(Limits::default(), 0, |_, _| {});
+        let (mut subscription, ()) = registry.subscribe(SubscriptionKind::Topic, b"t", 1, 0, |_| ()).unwrap();
+        registry.deliver(SubscriptionKind::Topic, b"t", &message("before"));
+        assert_eq!(registry.unsubscribe(b"t", 1), 1);
+        registry.deliver(SubscriptionKind::Topic, b"t", &message("after"));
         assert_eq!(subscription.recv().now_or_never(), Some(Some(message("before"))));
         assert_eq!(subscription.recv().now_or_never(), Some(None));
     }
 
     #[test]
     fn ending_a_session_ends_only_its_subscriptions() {
-        let all = Subscribers::new(Limits::default(), 0, |_, _| {});
-        let (_shared, ()) = all.subscribe(Kind::Topic, b"t", 1, 0, |_| ()).unwrap();
-        let (mut of_session, ()) = all.subscribe(Kind::Pattern, b"t*", 2, 7, |_| ()).unwrap();
-        all.end_session(7);
+        let registry = Subscribers::new(Limits::default(), 0, |_, _| {});
+        let (_shared, ()) = registry.subscribe(SubscriptionKind::Topic, b"t", 1, 0, |_| ()).unwrap();
+        let (mut of_session, ()) = registry.subscribe(SubscriptionKind::Pattern, b"t*", 2, 7, |_| ()).unwrap();
+        registry.end_session(7);
         assert_eq!(of_session.next().now_or_never(), Some(None));
-        assert_eq!(all.names(), [(Kind::Topic, Bytes::from("t"))]);
+        assert_eq!(registry.names(), [(SubscriptionKind::Topic, Bytes::from("t"))]);
     }
 }

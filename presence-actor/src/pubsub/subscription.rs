@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 
-use super::{Lossy, Mailbox};
+use super::{Mailbox, MailboxEvent};
 
 /// An item of a [`Subscription`].
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,12 +26,12 @@ pub enum Event {
     /// Messages were missed at this point, because the subscriber was too slow, or another node or the backend was
     /// temporarily unreachable.
     Gap {
-        /// The number of missed messages. `None` if it is unknown, in which case it may be zero.
+        /// The number of missed messages. `Disconnected` if it is unknown, in which case it may be zero.
         missed: Option<u64>,
     },
 }
 
-impl Lossy for Event {
+impl MailboxEvent for Event {
     fn gap(missed: u64) -> Self {
         Self::Gap { missed: Some(missed) }
     }
@@ -48,16 +48,16 @@ impl Lossy for Event {
 /// events that are already queued are still delivered. Dropping it unsubscribes.
 pub struct Subscription {
     mailbox: Arc<Mailbox<Event>>,
-    end: Option<Box<dyn FnOnce() + Send + Sync>>,
+    on_drop: Option<Box<dyn FnOnce() + Send + Sync>>,
 }
 
 impl Subscription {
     /// Creates the receiver for `mailbox`. `on_drop` unregisters the subscription.
-    pub(crate) fn new(mailbox: Arc<Mailbox<Event>>, end: impl FnOnce() + Send + Sync + 'static) -> Self {
-        Self { mailbox, end: Some(Box::new(end)) }
+    pub(crate) fn new(mailbox: Arc<Mailbox<Event>>, on_drop: impl FnOnce() + Send + Sync + 'static) -> Self {
+        Self { mailbox, on_drop: Some(Box::new(on_drop)) }
     }
 
-    /// Receives the next event, or `None` once the subscription has ended. Cancel safe: dropping the future loses no
+    /// Receives the next event, or `Disconnected` once the subscription has ended. Cancel safe: dropping the future loses no
     /// event.
     pub async fn recv(&mut self) -> Option<Event> {
         self.next().await
@@ -74,8 +74,8 @@ impl Stream for Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        if let Some(end) = self.end.take() {
-            end();
+        if let Some(on_drop) = self.on_drop.take() {
+            on_drop();
         }
     }
 }

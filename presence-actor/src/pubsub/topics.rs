@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::interest::Kind;
-use super::listener::{Listener, Passing};
-use super::names::Names;
+use super::interest::SubscriptionKind;
+use super::listener::{Listener, ListenerMessage};
+use super::topic_map::TopicMap;
 use super::{Event, Mailbox};
 use crate::blob::Blob;
 use crate::dot::Owner;
@@ -18,27 +18,27 @@ pub struct SubscriptionId(u64);
 
 /// Identifies a handle and its clones, which end their subscriptions together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct Family(pub(crate) u64);
+pub(crate) struct HandleId(pub(crate) u64);
 
 #[derive(Debug)]
 struct Subscriber {
     id: SubscriptionId,
-    family: Family,
+    handle_id: HandleId,
     session: Owner,
     mailbox: Arc<Mailbox<Event>>,
 }
 
 /// The subscribers of a name.
 #[derive(Debug)]
-struct Audience {
+struct SubscriberGroup {
     /// The name as messages carry it, copied once for all of them.
     name: Bytes,
     subscribers: Vec<Subscriber>,
     listeners: BTreeMap<SubscriptionId, Arc<dyn Listener>>,
 }
 
-impl Audience {
-    fn of(name: &[u8]) -> Self {
+impl SubscriberGroup {
+    fn new(name: &[u8]) -> Self {
         Self { name: Bytes::copy_from_slice(name), subscribers: Vec::new(), listeners: BTreeMap::new() }
     }
 
@@ -60,13 +60,13 @@ pub(crate) struct Delivered {
 #[derive(Debug)]
 pub(crate) struct Topics {
     seed: u64,
-    audiences: Names<Audience>,
-    by_session: BTreeMap<(Owner, SubscriptionId), (Kind, Blob)>,
+    groups: TopicMap<SubscriberGroup>,
+    by_session: BTreeMap<(Owner, SubscriptionId), (SubscriptionKind, Blob)>,
     count: usize,
     /// The number of subscriptions that belong to listeners.
-    listening: usize,
+    listener_count: usize,
     last_id: u64,
-    last_family: u64,
+    last_handle_id: u64,
 }
 
 impl Topics {
@@ -74,19 +74,19 @@ impl Topics {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             seed,
-            audiences: Names::new(seed),
+            groups: TopicMap::new(seed),
             by_session: BTreeMap::new(),
             count: 0,
-            listening: 0,
+            listener_count: 0,
             last_id: 0,
-            last_family: 0,
+            last_handle_id: 0,
         }
     }
 
     /// Allocates the identifier of a new handle.
-    pub(crate) fn open_family(&mut self) -> Family {
-        self.last_family += 1;
-        Family(self.last_family)
+    pub(crate) fn next_handle_id(&mut self) -> HandleId {
+        self.last_handle_id += 1;
+        HandleId(self.last_handle_id)
     }
 
     /// How many subscriptions there are.
@@ -95,53 +95,53 @@ impl Topics {
     }
 
     /// Subscribers to a name.
-    pub(crate) fn subscribers(&self, kind: Kind, name: &[u8]) -> u32 {
-        self.audiences.get(kind, name).map_or(0, Audience::len)
+    pub(crate) fn subscribers(&self, kind: SubscriptionKind, name: &[u8]) -> u32 {
+        self.groups.get(kind, name).map_or(0, SubscriberGroup::len)
     }
 
     /// All names with subscribers, with their number.
-    pub(crate) fn names(&self) -> impl Iterator<Item = (Kind, &Blob, u32)> {
-        self.audiences.iter().map(|(kind, name, audience)| (kind, name, audience.len()))
+    pub(crate) fn names(&self) -> impl Iterator<Item = (SubscriptionKind, &Blob, u32)> {
+        self.groups.iter().map(|(kind, name, group)| (kind, name, group.len()))
     }
 
     /// Notifies a topic's subscribers that `count` messages were missed. Without a topic, notifies all subscribers that
     /// messages may have been missed.
-    pub(crate) fn tell_missed(&self, topic: Option<&[u8]>, count: u64) {
+    pub(crate) fn notify_missed(&self, topic: Option<&[u8]>, count: u64) {
         let Some(topic) = topic else {
-            let listeners = self.audiences.iter().flat_map(|(_, _, audience)| audience.listeners.values());
-            listeners.for_each(|listener| listener.miss());
-            return self.tell_gap();
+            let listeners = self.groups.iter().flat_map(|(_, _, group)| group.listeners.values());
+            listeners.for_each(|listener| listener.on_gap());
+            return self.notify_gap();
         };
-        for (_, audience) in self.audiences_of(topic) {
-            for subscriber in &audience.subscribers {
+        for (_, group) in self.matching_groups(topic) {
+            for subscriber in &group.subscribers {
                 subscriber.mailbox.push(Event::Gap { missed: Some(count) });
             }
-            audience.listeners.values().for_each(|listener| listener.miss());
+            group.listeners.values().for_each(|listener| listener.on_gap());
         }
     }
 
     /// The subscriber groups that a message is for, each with its pattern if it has one.
-    fn audiences_of<'a>(&'a self, topic: &'a [u8]) -> impl Iterator<Item = (Option<&'a [u8]>, &'a Audience)> {
-        let exact = self.audiences.get(Kind::Topic, topic).map(|audience| (None, audience));
-        exact.into_iter().chain(self.audiences.matching(topic).map(|audience| (Some(&*audience.name), audience)))
+    fn matching_groups<'a>(&'a self, topic: &'a [u8]) -> impl Iterator<Item = (Option<&'a [u8]>, &'a SubscriberGroup)> {
+        let exact = self.groups.get(SubscriptionKind::Topic, topic).map(|group| (None, group));
+        exact.into_iter().chain(self.groups.matching(topic).map(|group| (Some(&*group.name), group)))
     }
 
     /// Notifies every subscriber of a gap of unknown size.
-    pub(crate) fn tell_gap(&self) {
-        for subscriber in self.subscribers_of_all() {
+    pub(crate) fn notify_gap(&self) {
+        for subscriber in self.all_subscribers() {
             subscriber.mailbox.push(Event::Gap { missed: None });
         }
     }
 
-    fn subscribers_of_all(&self) -> impl Iterator<Item = &Subscriber> {
-        self.audiences.iter().flat_map(|(_, _, audience)| &audience.subscribers)
+    fn all_subscribers(&self) -> impl Iterator<Item = &Subscriber> {
+        self.groups.iter().flat_map(|(_, _, group)| &group.subscribers)
     }
 
     pub(crate) fn add(
         &mut self,
-        kind: Kind,
+        kind: SubscriptionKind,
         name: &[u8],
-        family: Family,
+        handle_id: HandleId,
         session: Owner,
         mailbox: Arc<Mailbox<Event>>,
     ) -> SubscriptionId {
@@ -151,49 +151,61 @@ impl Topics {
         if !session.is_shared() {
             self.by_session.insert((session, id), (kind, name.into()));
         }
-        let audience = self.audiences.get_or_insert_with(kind, name, || Audience::of(name));
-        audience.subscribers.push(Subscriber { id, family, session, mailbox });
+        let group = self.groups.get_or_insert_with(kind, name, || SubscriberGroup::new(name));
+        group.subscribers.push(Subscriber { id, handle_id, session, mailbox });
         id
     }
 
-    pub(crate) fn add_listener(&mut self, kind: Kind, name: &[u8], listener: Arc<dyn Listener>) -> SubscriptionId {
+    pub(crate) fn add_listener(
+        &mut self,
+        kind: SubscriptionKind,
+        name: &[u8],
+        listener: Arc<dyn Listener>,
+    ) -> SubscriptionId {
         self.last_id += 1;
         self.count += 1;
-        self.listening += 1;
+        self.listener_count += 1;
         let id = SubscriptionId(self.last_id);
-        self.audiences.get_or_insert_with(kind, name, || Audience::of(name)).listeners.insert(id, listener);
+        self.groups.get_or_insert_with(kind, name, || SubscriberGroup::new(name)).listeners.insert(id, listener);
         id
     }
 
     /// Ends one subscription. Returns whether there was one.
-    pub(crate) fn remove(&mut self, kind: Kind, name: &[u8], id: SubscriptionId) -> bool {
-        let listened = self.audiences.get_mut(kind, name).and_then(|audience| audience.listeners.remove(&id));
-        let listened = usize::from(listened.is_some());
-        self.count -= listened;
-        self.listening -= listened;
-        listened + self.remove_where(kind, name, |subscriber| subscriber.id == id) > 0
+    pub(crate) fn remove(&mut self, kind: SubscriptionKind, name: &[u8], id: SubscriptionId) -> bool {
+        let removed = self.groups.get_mut(kind, name).and_then(|group| group.listeners.remove(&id));
+        let removed = usize::from(removed.is_some());
+        self.count -= removed;
+        self.listener_count -= removed;
+        removed + self.remove_where(kind, name, |subscriber| subscriber.id == id) > 0
     }
 
     /// Ends the subscriptions to a topic that a handle or its clones made. Returns how many there were.
-    pub(crate) fn remove_family(&mut self, kind: Kind, name: &[u8], family: Family) -> usize {
-        self.remove_where(kind, name, |subscriber| subscriber.family == family)
+    pub(crate) fn remove_by_handle(&mut self, kind: SubscriptionKind, name: &[u8], handle_id: HandleId) -> usize {
+        self.remove_where(kind, name, |subscriber| subscriber.handle_id == handle_id)
     }
 
     /// Ends a session's subscriptions. Returns the names whose number changed.
-    pub(crate) fn remove_session(&mut self, session: Owner) -> Vec<(Kind, Blob)> {
+    pub(crate) fn remove_session(&mut self, session: Owner) -> Vec<(SubscriptionKind, Blob)> {
         let all = (session, SubscriptionId(0))..=(session, SubscriptionId(u64::MAX));
-        let changed: Vec<(Kind, Blob)> = self.by_session.range(all).map(|(_, name)| name.clone()).collect();
+        let changed: Vec<(SubscriptionKind, Blob)> = self.by_session.range(all).map(|(_, name)| name.clone()).collect();
         for (kind, name) in &changed {
             self.remove_where(*kind, name, |subscriber| subscriber.session == session);
         }
         changed
     }
 
-    fn remove_where(&mut self, kind: Kind, name: &[u8], doomed: impl Fn(&Subscriber) -> bool) -> usize {
-        let Some(Audience { subscribers: list, listeners, .. }) = self.audiences.get_mut(kind, name) else { return 0 };
+    fn remove_where(
+        &mut self,
+        kind: SubscriptionKind,
+        name: &[u8],
+        should_remove: impl Fn(&Subscriber) -> bool,
+    ) -> usize {
+        let Some(SubscriberGroup { subscribers: list, listeners, .. }) = self.groups.get_mut(kind, name) else {
+            return 0;
+        };
         let mut ended = Vec::new();
         list.retain(|subscriber| {
-            let keep = !doomed(subscriber);
+            let keep = !should_remove(subscriber);
             if !keep {
                 subscriber.mailbox.close();
                 ended.push((subscriber.session, subscriber.id));
@@ -201,7 +213,7 @@ impl Topics {
             keep
         });
         if list.is_empty() && listeners.is_empty() {
-            self.audiences.remove(kind, name);
+            self.groups.remove(kind, name);
         }
         self.count -= ended.len();
         for session in &ended {
@@ -212,38 +224,38 @@ impl Topics {
 
     /// Ends all subscriptions.
     pub(crate) fn close(&mut self) {
-        for subscriber in self.subscribers_of_all() {
+        for subscriber in self.all_subscribers() {
             subscriber.mailbox.close();
         }
-        *self = Self { last_id: self.last_id, last_family: self.last_family, ..Self::new(self.seed) };
+        *self = Self { last_id: self.last_id, last_handle_id: self.last_handle_id, ..Self::new(self.seed) };
     }
 
     /// Hands an event to the subscribers of exactly this topic or this pattern.
-    pub(crate) fn deliver_to(&self, kind: Kind, name: &[u8], event: &Event) {
-        for subscriber in self.audiences.get(kind, name).into_iter().flat_map(|audience| &audience.subscribers) {
+    pub(crate) fn deliver_to(&self, kind: SubscriptionKind, name: &[u8], event: &Event) {
+        for subscriber in self.groups.get(kind, name).into_iter().flat_map(|group| &group.subscribers) {
             subscriber.mailbox.push(event.clone());
         }
     }
 
     /// Delivers a message to every matching subscriber. `to_owned` is called at most once to make an owned payload,
     /// which the last subscriber takes without cloning.
-    pub(crate) fn deliver(&self, topic: &[u8], payload: &[u8], keep: impl FnOnce(&[u8]) -> Bytes) -> Delivered {
-        let exact = self.audiences.get(Kind::Topic, topic);
+    pub(crate) fn deliver(&self, topic: &[u8], payload: &[u8], to_owned: impl FnOnce(&[u8]) -> Bytes) -> Delivered {
+        let exact = self.groups.get(SubscriptionKind::Topic, topic);
         let mut recipients = exact
             .into_iter()
-            .map(|audience| (None, audience))
-            .chain(self.audiences.matching(topic).map(|audience| (Some(&audience.name), audience)))
-            .flat_map(|(pattern, audience)| audience.subscribers.iter().map(move |one| (pattern, &one.mailbox)))
+            .map(|group| (None, group))
+            .chain(self.groups.matching(topic).map(|group| (Some(&group.name), group)))
+            .flat_map(|(pattern, group)| group.subscribers.iter().map(move |one| (pattern, &one.mailbox)))
             .peekable();
         let mut delivered = Delivered::default();
-        if self.listening > 0 {
-            delivered.subscribers = self.pass(topic, payload);
+        if self.listener_count > 0 {
+            delivered.subscribers = self.notify_listeners(topic, payload);
         }
         if recipients.peek().is_none() {
             return delivered;
         }
-        let topic = exact.map_or_else(|| Bytes::copy_from_slice(topic), |audience| audience.name.clone());
-        let mut copy = (topic, keep(payload));
+        let topic = exact.map_or_else(|| Bytes::copy_from_slice(topic), |group| group.name.clone());
+        let mut copy = (topic, to_owned(payload));
         while let Some((pattern, mailbox)) = recipients.next() {
             let (topic, payload) = if recipients.peek().is_some() { copy.clone() } else { std::mem::take(&mut copy) };
             delivered.subscribers += 1;
@@ -253,13 +265,13 @@ impl Topics {
     }
 
     /// Passes a message to every matching listener, and returns their number.
-    fn pass(&self, topic: &[u8], payload: &[u8]) -> usize {
-        let pass = |(pattern, audience): (_, &Audience)| {
-            let mut message = Passing { topic, pattern, payload, encoded: Default::default() };
-            audience.listeners.values().for_each(|listener| listener.hear(&mut message));
-            audience.listeners.len()
+    fn notify_listeners(&self, topic: &[u8], payload: &[u8]) -> usize {
+        let notify = |(pattern, group): (_, &SubscriberGroup)| {
+            let mut message = ListenerMessage { topic, pattern, payload, encoded: Default::default() };
+            group.listeners.values().for_each(|listener| listener.on_message(&mut message));
+            group.listeners.len()
         };
-        self.audiences_of(topic).map(pass).sum()
+        self.matching_groups(topic).map(notify).sum()
     }
 }
 
@@ -272,22 +284,22 @@ mod tests {
     #[test]
     fn a_listener_is_notified_of_lost_messages_with_unknown_topics() {
         #[derive(Debug, Default)]
-        struct Ear(AtomicBool);
+        struct GapListener(AtomicBool);
 
-        impl Listener for Ear {
-            fn hear(&self, _: &mut Passing<'_>) {}
+        impl Listener for GapListener {
+            fn on_message(&self, _: &mut ListenerMessage<'_>) {}
 
-            fn miss(&self) {
+            fn on_gap(&self) {
                 self.0.store(true, Ordering::Relaxed);
             }
         }
 
-        let (mut topics, ear) = (Topics::new(0), Arc::new(Ear::default()));
-        topics.add_listener(Kind::Topic, b"news", Arc::clone(&ear) as _);
-        topics.tell_missed(Some(b"other"), 1);
-        topics.tell_gap();
-        assert!(!ear.0.load(Ordering::Relaxed));
-        topics.tell_missed(None, 1);
-        assert!(ear.0.load(Ordering::Relaxed));
+        let (mut topics, listener) = (Topics::new(0), Arc::new(GapListener::default()));
+        topics.add_listener(SubscriptionKind::Topic, b"news", Arc::clone(&listener) as _);
+        topics.notify_missed(Some(b"other"), 1);
+        topics.notify_gap();
+        assert!(!listener.0.load(Ordering::Relaxed));
+        topics.notify_missed(None, 1);
+        assert!(listener.0.load(Ordering::Relaxed));
     }
 }

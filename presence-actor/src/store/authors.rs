@@ -6,65 +6,65 @@
 use headcount_cluster::Origin;
 
 use crate::dot::{OriginIx, Owner, Tag};
-use crate::life::Age;
+use crate::uptime::Uptime;
 
 /// The visibility of an author's ephemeral entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum OriginStatus {
     /// They are shown.
     Up,
     /// They are hidden. This is also the state of an author that the membership layer has not reported yet.
     Hidden {
         /// Since when.
-        since: Age,
+        since: Uptime,
     },
     /// They are dropped and never accepted again.
     Gone,
 }
 
 #[derive(Debug)]
-struct Author {
+struct AuthorState {
     origin: Origin,
-    standing: Standing,
+    status: OriginStatus,
     /// Whether it is Gone and all that it owned is dropped.
-    is_bare: bool,
+    is_purged: bool,
 }
 
 /// All authors, by their indices.
 #[derive(Debug, Default)]
 pub(crate) struct Authors {
-    list: Vec<Author>,
+    list: Vec<AuthorState>,
     /// The number of authors that may own hidden entries. Zero enables the fast path in which every entry is visible.
-    veiled: usize,
+    maybe_hidden: usize,
     /// Visibility version: increases whenever entries become visible or hidden, which invalidates cached reads.
-    sight: u32,
+    visibility_version: u32,
 }
 
 impl Authors {
     /// Assigns a new or reused index to an author. An author that is already Gone owns nothing here.
-    pub(crate) fn enter(&mut self, ix: OriginIx, origin: Origin, standing: Standing) {
-        let is_bare = standing == Standing::Gone;
-        let author = Author { origin, standing, is_bare };
+    pub(crate) fn register(&mut self, ix: OriginIx, origin: Origin, status: OriginStatus) {
+        let is_purged = status == OriginStatus::Gone;
+        let author = AuthorState { origin, status, is_purged };
         match self.list.get_mut(ix.index()) {
-            Some(place) => *place = author,
+            Some(slot) => *slot = author,
             None => self.list.push(author),
         }
-        self.veiled += usize::from(!is_bare);
+        self.maybe_hidden += usize::from(!is_purged);
     }
 
     /// Records that all of a Gone author's ephemeral entries have been dropped. It can add no more.
-    pub(crate) fn set_bare(&mut self, ix: OriginIx) {
-        if !std::mem::replace(&mut self.list[ix.index()].is_bare, true) {
-            self.veiled -= 1;
+    pub(crate) fn mark_purged(&mut self, ix: OriginIx) {
+        if !std::mem::replace(&mut self.list[ix.index()].is_purged, true) {
+            self.maybe_hidden -= 1;
         }
     }
 
-    pub(crate) fn set_standing(&mut self, ix: OriginIx, standing: Standing) {
+    pub(crate) fn set_status(&mut self, ix: OriginIx, status: OriginStatus) {
         let author = &mut self.list[ix.index()];
-        let (was_up, is_up) = (author.standing == Standing::Up, standing == Standing::Up);
-        author.standing = standing;
-        self.veiled = self.veiled + usize::from(was_up) - usize::from(is_up);
-        self.sight = self.sight.wrapping_add(u32::from(was_up != is_up));
+        let (was_up, is_up) = (author.status == OriginStatus::Up, status == OriginStatus::Up);
+        author.status = status;
+        self.maybe_hidden = self.maybe_hidden + usize::from(was_up) - usize::from(is_up);
+        self.visibility_version = self.visibility_version.wrapping_add(u32::from(was_up != is_up));
     }
 
     /// The cluster-wide identifier of the author with this index.
@@ -72,27 +72,27 @@ impl Authors {
         self.list[ix.index()].origin
     }
 
-    pub(crate) fn standing(&self, ix: OriginIx) -> Standing {
-        self.list[ix.index()].standing
+    pub(crate) fn status(&self, ix: OriginIx) -> OriginStatus {
+        self.list[ix.index()].status
     }
 
     /// Whether some entries may be invisible.
-    pub(crate) fn any_veiled(&self) -> bool {
-        self.veiled > 0
+    pub(crate) fn may_hide_entries(&self) -> bool {
+        self.maybe_hidden > 0
     }
 
     /// The visibility version, which changes whenever entries become visible or hidden.
-    pub(crate) fn sight(&self) -> u32 {
-        self.sight
+    pub(crate) fn visibility_version(&self) -> u32 {
+        self.visibility_version
     }
 
     /// Whether readers see an entry: it is shared, or its owner is Up.
-    pub(crate) fn sees(&self, tag: &Tag) -> bool {
-        tag.owner.is_shared() || self.standing(tag.origin) == Standing::Up
+    pub(crate) fn is_visible(&self, tag: &Tag) -> bool {
+        tag.owner.is_shared() || self.status(tag.origin) == OriginStatus::Up
     }
 
     /// Whether entries of this owner may still be added.
-    pub(crate) fn admits(&self, author: OriginIx, owner: Owner) -> bool {
-        owner.is_shared() || self.standing(author) != Standing::Gone
+    pub(crate) fn can_add(&self, author: OriginIx, owner: Owner) -> bool {
+        owner.is_shared() || self.status(author) != OriginStatus::Gone
     }
 }

@@ -5,19 +5,19 @@
 //! long test `large_data` compares it with the resident size of a process for each shape of data. The constants include
 //! the allocator's overhead and the usual spare capacity of tables and trees.
 
-use super::entry::Entry;
+use super::key_state::KeyState;
 use super::ledger::Slot;
 use super::register::{Content, ValueExpiry};
 use crate::blob::Blob;
 
 /// A key, with room for a string.
-const KEY: usize = 62;
+const KEY_BYTES: usize = 62;
 /// A member, and part of its entry in the cached member list, which exists only once the set has been read.
-const MEMBER: usize = 64;
-const FIELD: usize = 72;
-const ELEMENT: usize = 110;
+const MEMBER_BYTES: usize = 64;
+const FIELD_BYTES: usize = 72;
+const ELEMENT_BYTES: usize = 110;
 /// The row of an `EXPIRE` or `PERSIST`, with the larger representation of its key.
-const EXPIRY: usize = 112;
+const EXPIRY_BYTES: usize = 112;
 /// A key's entries in the two indexes of the deadline queue.
 const DEADLINE: usize = 85;
 /// The out-of-line part of a counter contribution, or of a value with an expiry.
@@ -29,55 +29,55 @@ const LIST: usize = 64;
 /// The vector of a string that has several rows, and each row in it.
 const ROW_VECTOR: usize = 64;
 const ROW: usize = 40;
-const TOMBSTONE: usize = 53;
+const TOMBSTONE_BYTES: usize = 53;
 /// An entry of a string beyond its key.
-const STRING: usize = 10;
+const STRING_BYTES: usize = 10;
 /// A location in the index of an owner's entries.
-const OWNED: usize = 110;
+const OWNER_INDEX_BYTES: usize = 110;
 
 /// The cost of a value of `bytes` bytes, beyond an entry's inline storage.
 pub(super) fn of_value(bytes: usize) -> usize {
-    heap(bytes)
+    heap_bytes(bytes)
 }
 
 pub(super) fn of_key(key: &[u8]) -> usize {
-    KEY + heap(key.len())
+    KEY_BYTES + heap_bytes(key.len())
 }
 
 pub(super) fn of_tombstone(name: &[u8]) -> usize {
-    TOMBSTONE + heap(name.len())
+    TOMBSTONE_BYTES + heap_bytes(name.len())
 }
 
 /// The cost of an entry at a slot, with a value of `value` bytes.
-pub(super) fn of_row(key: &[u8], slot: Slot<'_>, is_owned: bool, value: usize) -> usize {
-    let (row, name) = match slot {
-        Slot::String => (STRING, 0),
-        Slot::Member(member) => (MEMBER, heap(member.len())),
-        Slot::Field(field) => (FIELD, heap(field.len())),
-        Slot::Element(_) => (ELEMENT, 0),
-        Slot::Expiry => (EXPIRY + DEADLINE, heap(key.len())),
+pub(super) fn of_entry(key: &[u8], slot: Slot<'_>, is_owned: bool, value: usize) -> usize {
+    let (entry, name) = match slot {
+        Slot::String => (STRING_BYTES, 0),
+        Slot::Member(member) => (MEMBER_BYTES, heap_bytes(member.len())),
+        Slot::Field(field) => (FIELD_BYTES, heap_bytes(field.len())),
+        Slot::Element(_) => (ELEMENT_BYTES, 0),
+        Slot::Expiry => (EXPIRY_BYTES + DEADLINE, heap_bytes(key.len())),
     };
-    let owned = if is_owned { OWNED + heap(key.len()) + name } else { 0 };
-    row + name + of_value(value) + owned
+    let owned = if is_owned { OWNER_INDEX_BYTES + heap_bytes(key.len()) + name } else { 0 };
+    entry + name + of_value(value) + owned
 }
 
-/// What the content of a string's or field's row costs in addition to [`of_row`].
+/// What the content of a string's or field's row costs in addition to [`of_entry`].
 pub(super) fn of_content(key: &[u8], content: Content<'_>) -> usize {
     match content {
         Content::Value { expiry: ValueExpiry::Never, .. } => 0,
         Content::Value { expiry: ValueExpiry::Superseded, .. } | Content::Count(_) => BOXED,
-        Content::Value { expiry: ValueExpiry::At(_), .. } => BOXED + DEADLINE + heap(key.len()),
+        Content::Value { expiry: ValueExpiry::At(_), .. } => BOXED + DEADLINE + heap_bytes(key.len()),
     }
 }
 
 /// The cost of a key's containers, without the rows in them.
-pub(crate) fn of_containers(entry: &Entry) -> usize {
-    let rows = entry.string().rows.len();
+pub(crate) fn of_containers(entry: &KeyState) -> usize {
+    let rows = entry.string().entries.len();
     let string = if rows > 1 { ROW_VECTOR + rows * ROW } else { 0 };
     string + entry.set().map_or(0, |_| TABLE) + entry.hash().map_or(0, |_| TABLE) + entry.list().map_or(0, |_| LIST)
 }
 
 /// Bytes beyond those that an entry has room for.
-fn heap(bytes: usize) -> usize {
+fn heap_bytes(bytes: usize) -> usize {
     Blob::heap_bytes(bytes)
 }

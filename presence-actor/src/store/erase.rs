@@ -17,7 +17,7 @@ pub(crate) struct ErasedCount<'a> {
 
 /// Which entries an operation removes within its scope.
 #[derive(Debug)]
-pub(crate) struct Erase<'a> {
+pub(crate) struct Erasure<'a> {
     /// The author of the removal. It has observed all its own earlier writes.
     pub(crate) author: OriginIx,
     /// The removing operation's sequence number.
@@ -27,7 +27,7 @@ pub(crate) struct Erase<'a> {
     pub(crate) counts: Vec<ErasedCount<'a>>,
 }
 
-impl Erase<'_> {
+impl Erasure<'_> {
     /// Whether the operation had observed the write of this entry.
     pub(crate) fn covers(&self, tag: &Tag) -> bool {
         if tag.origin == self.author {
@@ -38,7 +38,7 @@ impl Erase<'_> {
     }
 
     /// How much of a contribution that has grown since was observed.
-    pub(crate) fn part_of(&self, field: Option<&[u8]>, tag: &Tag, epoch: u64) -> Option<&ErasedCount<'_>> {
+    pub(crate) fn observed_part(&self, field: Option<&[u8]>, tag: &Tag, epoch: u64) -> Option<&ErasedCount<'_>> {
         self.counts.iter().find(|count| {
             count.origin == tag.origin && count.owner == tag.owner && count.epoch == epoch && count.field == field
         })

@@ -10,11 +10,11 @@ use headcount_cluster::WallMs;
 
 use crate::blob::Blob;
 use crate::dot::{OriginIx, Tag};
-use crate::rows::Rows;
+use crate::segmented_map::SegmentedMap;
 
 /// The entry written by an `EXPIRE` or `PERSIST`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ExpiryRow {
+pub(crate) struct ExpiryEntry {
     pub(crate) tag: Tag,
     pub(crate) deadline: Option<WallMs>,
 }
@@ -27,13 +27,13 @@ pub(crate) struct Deadline {
 }
 
 /// Resolves concurrent expiry entries into the effective deadline.
-pub(crate) fn in_force(rows: &[ExpiryRow]) -> Option<Deadline> {
+pub(crate) fn effective_deadline(entries: &[ExpiryEntry]) -> Option<Deadline> {
     let mut latest: Option<(Deadline, u64)> = None;
-    for row in rows {
-        let at = row.deadline?;
+    for entry in entries {
+        let at = entry.deadline?;
         // Of equal deadlines the later stamp's origin is responsible, so that all agree on one.
-        if latest.is_none_or(|(known, stamp)| (known.at, stamp) < (at, row.tag.stamp.0)) {
-            latest = Some((Deadline { at, set_by: row.tag.origin }, row.tag.stamp.0));
+        if latest.is_none_or(|(known, stamp)| (known.at, stamp) < (at, entry.tag.stamp.0)) {
+            latest = Some((Deadline { at, set_by: entry.tag.origin }, entry.tag.stamp.0));
         }
     }
     latest.map(|(deadline, _)| deadline)
@@ -41,19 +41,24 @@ pub(crate) fn in_force(rows: &[ExpiryRow]) -> Option<Deadline> {
 
 /// Keys by deadline.
 #[derive(Debug)]
-pub(crate) struct Deadlines {
+pub(crate) struct DeadlineQueue {
     by_time: BTreeSet<(WallMs, Blob)>,
-    by_key: Rows<WallMs>,
+    by_key: SegmentedMap<WallMs>,
     /// Keys past their deadline that another origin has to remove.
     overdue: BTreeSet<Blob>,
     /// Overdue keys to check again, because the membership or the view has changed.
     recheck: BTreeSet<Blob>,
 }
 
-impl Deadlines {
+impl DeadlineQueue {
     /// Creates an empty queue that hashes keys with `seed`.
     pub(crate) fn new(seed: u64) -> Self {
-        Self { by_time: BTreeSet::new(), by_key: Rows::new(seed), overdue: BTreeSet::new(), recheck: BTreeSet::new() }
+        Self {
+            by_time: BTreeSet::new(),
+            by_key: SegmentedMap::new(seed),
+            overdue: BTreeSet::new(),
+            recheck: BTreeSet::new(),
+        }
     }
 
     /// Records a key's deadline, or that it has none.
@@ -97,7 +102,7 @@ impl Deadlines {
     }
 
     /// The first deadline.
-    pub(crate) fn next(&self) -> Option<WallMs> {
+    pub(crate) fn earliest(&self) -> Option<WallMs> {
         self.by_time.first().map(|(at, _)| *at)
     }
 
@@ -107,12 +112,12 @@ impl Deadlines {
     }
 
     /// All keys whose deadline has passed at `now` and that are not removed yet.
-    pub(crate) fn past(&self, now: WallMs) -> impl Iterator<Item = &Blob> {
+    pub(crate) fn expired(&self, now: WallMs) -> impl Iterator<Item = &Blob> {
         self.between(WallMs(0), now).chain(&self.overdue).chain(&self.recheck)
     }
 
     /// Remembers a due key that another origin has to remove.
-    pub(crate) fn wait_for_removal(&mut self, key: Blob) {
+    pub(crate) fn mark_overdue(&mut self, key: Blob) {
         self.overdue.insert(key);
     }
 

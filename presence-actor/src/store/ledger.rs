@@ -35,19 +35,19 @@ pub(crate) enum OwnedSlot {
 }
 
 /// Entry locations, with the owner's entry count at each. A tree, because it grows without a rehashing pause.
-pub(crate) type Places = BTreeMap<(Blob, OwnedSlot), u32>;
+pub(crate) type Locations = BTreeMap<(Blob, OwnedSlot), u32>;
 
 /// Entry counts, memory accounting and the owner index.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    rows: usize,
+    entries: usize,
     bytes: usize,
     /// The sum of all [`IndexMemory`] values.
     index_bytes: Arc<AtomicUsize>,
     reserved_keys: usize,
     /// By the origin's index.
-    rows_of: Vec<usize>,
-    owned: BTreeMap<(OriginIx, Owner), Places>,
+    entries_of: Vec<usize>,
+    owned: BTreeMap<(OriginIx, Owner), Locations>,
 }
 
 /// Whether a key is one of headcount's own: of rooms, actors, leases and the like.
@@ -56,8 +56,8 @@ pub(crate) fn is_reserved(key: &[u8]) -> bool {
 }
 
 impl Ledger {
-    pub(crate) fn rows(&self) -> usize {
-        self.rows
+    pub(crate) fn entries(&self) -> usize {
+        self.entries
     }
 
     /// The bytes accounted to keys and entries.
@@ -94,46 +94,46 @@ impl Ledger {
     }
 
     /// How many entries an origin has written.
-    pub(crate) fn rows_of(&self, origin: OriginIx) -> usize {
-        self.rows_of.get(origin.index()).copied().unwrap_or(0)
+    pub(crate) fn entries_of(&self, origin: OriginIx) -> usize {
+        self.entries_of.get(origin.index()).copied().unwrap_or(0)
     }
 
     /// Records a new entry whose value has `value` bytes.
-    pub(crate) fn added(&mut self, key: &[u8], slot: Slot<'_>, tag: &Tag, value: usize) {
-        self.rows += 1;
-        self.bytes += cost::of_row(key, slot, !tag.owner.is_shared(), value);
+    pub(crate) fn entry_added(&mut self, key: &[u8], slot: Slot<'_>, tag: &Tag, value: usize) {
+        self.entries += 1;
+        self.bytes += cost::of_entry(key, slot, !tag.owner.is_shared(), value);
         let origin = tag.origin.index();
-        if origin >= self.rows_of.len() {
-            self.rows_of.resize(origin + 1, 0);
+        if origin >= self.entries_of.len() {
+            self.entries_of.resize(origin + 1, 0);
         }
-        self.rows_of[origin] += 1;
+        self.entries_of[origin] += 1;
         if let Some(slot) = owned_slot(slot, tag) {
             *self.owned.entry((tag.origin, tag.owner)).or_default().entry((key.into(), slot)).or_default() += 1;
         }
     }
 
     /// Records the removal of an entry whose value had `value` bytes.
-    pub(crate) fn removed(&mut self, key: &[u8], slot: Slot<'_>, tag: &Tag, value: usize) {
-        self.rows -= 1;
-        self.bytes -= cost::of_row(key, slot, !tag.owner.is_shared(), value);
-        self.rows_of[tag.origin.index()] -= 1;
+    pub(crate) fn entry_removed(&mut self, key: &[u8], slot: Slot<'_>, tag: &Tag, value: usize) {
+        self.entries -= 1;
+        self.bytes -= cost::of_entry(key, slot, !tag.owner.is_shared(), value);
+        self.entries_of[tag.origin.index()] -= 1;
         let Some(slot) = owned_slot(slot, tag) else { return };
         let owner = (tag.origin, tag.owner);
-        let Some(places) = self.owned.get_mut(&owner) else { return };
-        let place = (key.into(), slot);
-        if let Some(count) = places.get_mut(&place) {
+        let Some(locations) = self.owned.get_mut(&owner) else { return };
+        let location = (key.into(), slot);
+        if let Some(count) = locations.get_mut(&location) {
             *count -= 1;
             if *count == 0 {
-                places.remove(&place);
+                locations.remove(&location);
             }
         }
-        if places.is_empty() {
+        if locations.is_empty() {
             self.owned.remove(&owner);
         }
     }
 
     /// Records that an entry's value changed in size.
-    pub(crate) fn resized(&mut self, before: usize, after: usize) {
+    pub(crate) fn value_resized(&mut self, before: usize, after: usize) {
         self.bytes = self.bytes + cost::of_value(after) - cost::of_value(before);
     }
 
@@ -143,27 +143,32 @@ impl Ledger {
     }
 
     /// Any one location of an owner's entries, and its entry count there.
-    pub(crate) fn any_place(&self, origin: OriginIx, owner: Owner) -> Option<((Blob, OwnedSlot), usize)> {
-        self.owned.get(&(origin, owner))?.last_key_value().map(|(place, rows)| (place.clone(), *rows as usize))
+    pub(crate) fn any_location(&self, origin: OriginIx, owner: Owner) -> Option<((Blob, OwnedSlot), usize)> {
+        self.owned
+            .get(&(origin, owner))?
+            .last_key_value()
+            .map(|(location, entries)| (location.clone(), *entries as usize))
     }
 
     /// All locations of an owner's entries.
-    pub(crate) fn places(&self, origin: OriginIx, owner: Owner) -> Vec<(Blob, OwnedSlot)> {
-        self.owned.get(&(origin, owner)).map(|places| places.keys().cloned().collect()).unwrap_or_default()
+    pub(crate) fn locations(&self, origin: OriginIx, owner: Owner) -> Vec<(Blob, OwnedSlot)> {
+        self.owned.get(&(origin, owner)).map(|locations| locations.keys().cloned().collect()).unwrap_or_default()
     }
 
     /// All locations of an origin's owned entries.
-    pub(crate) fn places_of(&self, origin: OriginIx) -> impl Iterator<Item = &(Blob, OwnedSlot)> {
-        self.owned.range((origin, Owner::SHARED)..=(origin, Owner(u32::MAX))).flat_map(|(_, places)| places.keys())
+    pub(crate) fn locations_of(&self, origin: OriginIx) -> impl Iterator<Item = &(Blob, OwnedSlot)> {
+        self.owned
+            .range((origin, Owner::SHARED)..=(origin, Owner(u32::MAX)))
+            .flat_map(|(_, locations)| locations.keys())
     }
 
     /// The keys in which the selected origins have ephemeral rows, once for each owner. Does not visit every row.
     pub(crate) fn keys_owned_by(&self, is_selected: impl Fn(OriginIx) -> bool) -> impl Iterator<Item = &Blob> {
         let selected = self.owned.iter().filter(move |((origin, _), _)| is_selected(*origin));
-        selected.flat_map(|(_, places)| {
+        selected.flat_map(|(_, locations)| {
             // `OwnedSlot::String` sorts first within a key.
-            let previous = |key: &&Blob| Some(&places.range(..((*key).clone(), OwnedSlot::String)).next_back()?.0.0);
-            std::iter::successors(places.keys().next_back().map(|(key, _)| key), previous)
+            let previous = |key: &&Blob| Some(&locations.range(..((*key).clone(), OwnedSlot::String)).next_back()?.0.0);
+            std::iter::successors(locations.keys().next_back().map(|(key, _)| key), previous)
         })
     }
 
@@ -179,15 +184,15 @@ impl Ledger {
 
     /// Where each owner's entries are.
     #[cfg(test)]
-    pub(crate) fn owned(&self) -> &BTreeMap<(OriginIx, Owner), Places> {
+    pub(crate) fn owned(&self) -> &BTreeMap<(OriginIx, Owner), Locations> {
         &self.owned
     }
 
     /// Origins with owned entries, and how many locations they hold.
     pub(crate) fn owned_by_origin(&self) -> BTreeMap<OriginIx, usize> {
         let mut counts = BTreeMap::new();
-        for ((origin, _), places) in &self.owned {
-            *counts.entry(*origin).or_default() += places.len();
+        for ((origin, _), locations) in &self.owned {
+            *counts.entry(*origin).or_default() += locations.len();
         }
         counts
     }

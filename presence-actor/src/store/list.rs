@@ -42,7 +42,7 @@ impl List {
 
     /// How many elements readers see.
     pub(crate) fn len(&self, authors: &Authors) -> usize {
-        self.counts.visible(self.elements.len(), authors, || self.iter(authors).count())
+        self.counts.visible_count(self.elements.len(), authors, || self.iter(authors).count())
     }
 
     /// The elements that readers see.
@@ -50,7 +50,7 @@ impl List {
         &'a self,
         authors: &'a Authors,
     ) -> impl DoubleEndedIterator<Item = (&'a ElementKey, &'a Element)> {
-        self.elements.iter().filter(|(key, element)| authors.sees(&element.tag(key)))
+        self.elements.iter().filter(|(key, element)| authors.is_visible(&element.tag(key)))
     }
 
     /// The element that a pop takes.
@@ -63,7 +63,7 @@ impl List {
 
     /// The position for a push at this end. Left pushes always sort before right pushes, even if one pusher saw the
     /// list and the other saw it as empty.
-    pub(crate) fn position_beyond(&self, end: End) -> i64 {
+    pub(crate) fn push_position(&self, end: End) -> i64 {
         let at = |found: Option<(&ElementKey, &Element)>| found.map_or(0, |(key, _)| key.position);
         match end {
             End::Left => (at(self.elements.first_key_value()).min(0) - 1).max(-MAX_POSITION),
@@ -86,9 +86,9 @@ impl List {
         let tag = element.tag(&name);
         let bytes = element.value.len();
         if self.elements.insert_new(name, element) {
-            ledger.added(key, Slot::Element(&name), &tag, bytes);
+            ledger.entry_added(key, Slot::Element(&name), &tag, bytes);
             self.counts.replace(&Owners::new(), self.counts.owners([tag]));
-            if self.counts.is_due(self.elements.len()) {
+            if self.counts.needs_recount(self.elements.len()) {
                 self.recount();
             }
         }
@@ -97,31 +97,36 @@ impl List {
     pub(crate) fn remove(&mut self, key: &[u8], name: &ElementKey, ledger: &mut Ledger) {
         if let Some(element) = self.elements.remove(name) {
             let tag = element.tag(name);
-            ledger.removed(key, Slot::Element(name), &tag, element.value.len());
+            ledger.entry_removed(key, Slot::Element(name), &tag, element.value.len());
             self.counts.replace(&self.counts.owners([tag]), Owners::new());
         }
     }
 
     /// Removes an element if it matches `should_remove`.
-    pub(crate) fn drop_row(
+    pub(crate) fn drop_entry(
         &mut self,
         key: &[u8],
         name: &ElementKey,
-        doomed: impl Fn(&Tag) -> bool,
+        should_remove: impl Fn(&Tag) -> bool,
         ledger: &mut Ledger,
     ) {
-        if self.elements.get(name).is_some_and(|element| doomed(&element.tag(name))) {
+        if self.elements.get(name).is_some_and(|element| should_remove(&element.tag(name))) {
             self.remove(key, name, ledger);
         }
     }
 
     /// Removes the elements that match `should_remove`.
-    pub(crate) fn drop_rows(&mut self, key: &[u8], doomed: impl Fn(&ElementKey, &Tag) -> bool, ledger: &mut Ledger) {
+    pub(crate) fn drop_entries(
+        &mut self,
+        key: &[u8],
+        should_remove: impl Fn(&ElementKey, &Tag) -> bool,
+        ledger: &mut Ledger,
+    ) {
         self.elements.retain(|name, element| {
             let tag = element.tag(name);
-            let keep = !doomed(name, &tag);
+            let keep = !should_remove(name, &tag);
             if !keep {
-                ledger.removed(key, Slot::Element(name), &tag, element.value.len());
+                ledger.entry_removed(key, Slot::Element(name), &tag, element.value.len());
             }
             keep
         });

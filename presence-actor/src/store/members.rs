@@ -11,91 +11,91 @@ use parking_lot::Mutex;
 use super::authors::Authors;
 use super::ledger::{Ledger, Slot};
 use super::owner_counts::{OwnerCounts, Owners};
-use super::register::rank;
+use super::register::write_order;
 use crate::blob::Blob;
 use crate::dot::Tag;
-use crate::few::Few;
-use crate::limits::MAX_KEPT_LIST;
-use crate::rows::Rows;
+use crate::inline_vec::InlineVec;
+use crate::limits::MAX_CACHED_MEMBERS;
+use crate::segmented_map::SegmentedMap;
 use crate::values::Values;
 
 /// The entries of one member.
-pub(crate) type Tags = Few<Tag>;
+pub(crate) type Tags = InlineVec<Tag>;
 
 #[derive(Debug)]
 pub(crate) struct Members {
-    pub(crate) rows: Rows<Tags>,
+    pub(crate) entries: SegmentedMap<Tags>,
     counts: OwnerCounts,
     /// Has its own lock, because readers hold the state lock in shared mode.
-    kept: Mutex<Kept>,
+    cache: Mutex<MemberCache>,
 }
 
 /// The cached member list.
 #[derive(Debug, Default)]
-struct Kept {
+struct MemberCache {
     list: Option<Values>,
-    /// [`Authors::sight`](super::authors::Authors::sight) when it was made.
-    sight: u32,
+    /// [`Authors::visibility_version`](super::authors::Authors::visibility_version) when it was made.
+    visibility_version: u32,
 }
 
 impl Members {
     /// Creates an empty set that hashes members with `seed`.
     pub(crate) fn new(seed: u64) -> Self {
-        Self { rows: Rows::new(seed), counts: OwnerCounts::default(), kept: Mutex::default() }
+        Self { entries: SegmentedMap::new(seed), counts: OwnerCounts::default(), cache: Mutex::default() }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.rows.is_empty()
+        self.entries.is_empty()
     }
 
     /// Whether readers see the member.
     pub(crate) fn contains(&self, member: &[u8], authors: &Authors) -> bool {
-        self.rows.get(member).is_some_and(|tags| visible(tags, authors))
+        self.entries.get(member).is_some_and(|tags| any_visible(tags, authors))
     }
 
     /// As [`contains`](Self::contains), of a member that is about to be added.
-    pub(crate) fn aim(&mut self, member: &[u8], authors: &Authors) -> bool {
-        self.rows.aim(member).is_some_and(|tags| visible(tags, authors))
+    pub(crate) fn contains_for_write(&mut self, member: &[u8], authors: &Authors) -> bool {
+        self.entries.lookup_for_write(member).is_some_and(|tags| any_visible(tags, authors))
     }
 
     /// How many members readers see.
     pub(crate) fn len(&self, authors: &Authors) -> usize {
-        self.counts.visible(self.rows.len(), authors, || self.iter(authors).count())
+        self.counts.visible_count(self.entries.len(), authors, || self.iter(authors).count())
     }
 
     /// The members that readers see.
     pub(crate) fn iter<'a>(&'a self, authors: &'a Authors) -> impl Iterator<Item = &'a Blob> + Clone {
-        self.rows.iter().filter(|(_, tags)| visible(tags, authors)).map(|(member, _)| member)
+        self.entries.iter().filter(|(_, tags)| any_visible(tags, authors)).map(|(member, _)| member)
     }
 
     /// The members that readers see, as a list to share.
     pub(crate) fn list(&self, authors: &Authors) -> Values {
         let copy = || Values::copies(self.iter(authors).map(|member| &**member));
-        if self.rows.len() > Knob::KeptListMembers.cap(MAX_KEPT_LIST) {
+        if self.entries.len() > Knob::KeptListMembers.cap(MAX_CACHED_MEMBERS) {
             return copy();
         }
-        let mut kept = self.kept.lock();
-        if kept.sight != authors.sight() {
-            *kept = Kept { list: None, sight: authors.sight() };
+        let mut cache = self.cache.lock();
+        if cache.visibility_version != authors.visibility_version() {
+            *cache = MemberCache { list: None, visibility_version: authors.visibility_version() };
         }
-        kept.list.get_or_insert_with(copy).clone()
+        cache.list.get_or_insert_with(copy).clone()
     }
 
     /// The latest write that readers see; decides between types.
     pub(crate) fn newest(&self, authors: &Authors) -> Option<(Hlc, Origin)> {
-        self.rows
+        self.entries
             .values()
             .flat_map(|tags| tags.iter())
-            .filter(|tag| authors.sees(tag))
-            .map(|tag| rank(tag, authors))
+            .filter(|tag| authors.is_visible(tag))
+            .map(|tag| write_order(tag, authors))
             .max()
     }
 
     /// Adds a member; an earlier entry of the same origin and owner is replaced.
     pub(crate) fn add(&mut self, key: &[u8], member: &[u8], tag: Tag, ledger: &mut Ledger) {
-        if let Some(tags) = self.rows.get_mut(member) {
+        if let Some(tags) = self.entries.get_mut(member) {
             if let Some(known) = tags.iter_mut().find(|known| known.origin == tag.origin && known.owner == tag.owner) {
-                if tag.succeeds(known) {
+                if tag.supersedes(known) {
                     *known = tag;
                 }
                 return;
@@ -104,22 +104,22 @@ impl Members {
             tags.push(tag);
             self.counts.replace(&before, self.counts.owners(tags.iter().copied()));
             // An entry of another owner may show a member that was hidden.
-            self.kept.get_mut().list = None;
+            self.cache.get_mut().list = None;
         } else {
-            self.kept.get_mut().list = None;
-            self.rows.insert(member, Few::One(tag));
+            self.cache.get_mut().list = None;
+            self.entries.insert(member, InlineVec::One(tag));
             self.counts.replace(&Owners::new(), self.counts.owners([tag]));
-            if self.counts.is_due(self.rows.len()) {
+            if self.counts.needs_recount(self.entries.len()) {
                 self.recount();
             }
         }
-        ledger.added(key, Slot::Member(member), &tag, 0);
+        ledger.entry_added(key, Slot::Member(member), &tag, 0);
     }
 
     /// Puts an entry in place of an earlier one of the same origin and owner. Returns whether there is one.
-    pub(crate) fn renew(&mut self, member: &[u8], tag: Tag) -> bool {
-        let tags = self.rows.get_mut(member);
-        let known = tags.and_then(|tags| tags.iter_mut().find(|known| tag.succeeds(known)));
+    pub(crate) fn overwrite(&mut self, member: &[u8], tag: Tag) -> bool {
+        let tags = self.entries.get_mut(member);
+        let known = tags.and_then(|tags| tags.iter_mut().find(|known| tag.supersedes(known)));
         known.map(|known| *known = tag).is_some()
     }
 
@@ -128,33 +128,38 @@ impl Members {
         &mut self,
         key: &[u8],
         member: &[u8],
-        doomed: impl Fn(&Tag) -> bool,
+        should_remove: impl Fn(&Tag) -> bool,
         ledger: &mut Ledger,
     ) {
-        let Some(tags) = self.rows.get_mut(member) else { return };
-        self.kept.get_mut().list = None;
+        let Some(tags) = self.entries.get_mut(member) else { return };
+        self.cache.get_mut().list = None;
         let before = self.counts.owners(tags.iter().copied());
         tags.retain(|tag| {
-            let keep = !doomed(tag);
+            let keep = !should_remove(tag);
             if !keep {
-                ledger.removed(key, Slot::Member(member), tag, 0);
+                ledger.entry_removed(key, Slot::Member(member), tag, 0);
             }
             keep
         });
         self.counts.replace(&before, self.counts.owners(tags.iter().copied()));
         if tags.is_empty() {
-            self.rows.remove(member);
+            self.entries.remove(member);
         }
     }
 
     /// Removes all entries that match `should_remove`.
-    pub(crate) fn drop_rows(&mut self, key: &[u8], doomed: impl Fn(&[u8], &Tag) -> bool, ledger: &mut Ledger) {
-        self.kept.get_mut().list = None;
-        self.rows.retain(|member, tags| {
+    pub(crate) fn drop_entries(
+        &mut self,
+        key: &[u8],
+        should_remove: impl Fn(&[u8], &Tag) -> bool,
+        ledger: &mut Ledger,
+    ) {
+        self.cache.get_mut().list = None;
+        self.entries.retain(|member, tags| {
             tags.retain(|tag| {
-                let keep = !doomed(member, tag);
+                let keep = !should_remove(member, tag);
                 if !keep {
-                    ledger.removed(key, Slot::Member(member), tag, 0);
+                    ledger.entry_removed(key, Slot::Member(member), tag, 0);
                 }
                 keep
             });
@@ -164,10 +169,10 @@ impl Members {
     }
 
     fn recount(&mut self) {
-        self.counts = OwnerCounts::of(self.rows.len(), self.rows.values().map(|tags| tags.iter().copied()));
+        self.counts = OwnerCounts::of(self.entries.len(), self.entries.values().map(|tags| tags.iter().copied()));
     }
 }
 
-pub(crate) fn visible(tags: &Tags, authors: &Authors) -> bool {
-    tags.iter().any(|tag| authors.sees(tag))
+pub(crate) fn any_visible(tags: &Tags, authors: &Authors) -> bool {
+    tags.iter().any(|tag| authors.is_visible(tag))
 }

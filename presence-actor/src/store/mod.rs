@@ -6,21 +6,21 @@
 //! store the same entries and return the same results, regardless of arrival order.
 
 pub(crate) mod authors;
-pub(crate) mod before;
+pub(crate) mod before_image;
 pub(crate) mod change;
 pub(crate) mod cost;
+pub(crate) mod counter_tombstones;
 pub(crate) mod digest;
-pub(crate) mod entry;
 pub(crate) mod erase;
 pub(crate) mod expiry;
 pub(crate) mod index_memory;
+pub(crate) mod key_state;
 pub(crate) mod keyspace;
 pub(crate) mod ledger;
 pub(crate) mod list;
 pub(crate) mod members;
 mod owner_counts;
 pub(crate) mod register;
-pub(crate) mod spent;
+pub(crate) mod scan;
 mod summary;
-pub(crate) mod walk;
 pub(crate) mod watches;

@@ -9,12 +9,12 @@ use std::collections::BTreeMap;
 use headcount_cluster::knobs::Knob;
 use smallvec::SmallVec;
 
-use super::authors::{Authors, Standing};
+use super::authors::{Authors, OriginStatus};
 use crate::dot::{OriginIx, Tag};
 
 /// Keys with at most this many items have no counts, because a scan is as cheap. Small in tests, so that all
 /// simulations exercise the counts.
-const FEW_ENTRIES: usize = if cfg!(test) { 1 } else { 64 };
+const MAX_UNCOUNTED_ITEMS: usize = if cfg!(test) { 1 } else { 64 };
 
 /// The sorted origins of an item's entries. Empty when one of the entries is shared, or there is none.
 pub(crate) type Owners = SmallVec<[OriginIx; 4]>;
@@ -45,30 +45,33 @@ impl OwnerCounts {
     }
 
     /// Whether a key of this size needs counts and has none yet.
-    pub(crate) fn is_due(&self, entries: usize) -> bool {
-        self.0.is_none() && entries > Knob::UncountedEntries.cap(FEW_ENTRIES)
+    pub(crate) fn needs_recount(&self, items: usize) -> bool {
+        self.0.is_none() && items > Knob::UncountedEntries.cap(MAX_UNCOUNTED_ITEMS)
     }
 
     /// The counts of a key with these items.
-    pub(crate) fn of<T: IntoIterator<Item = Tag>>(len: usize, entries: impl Iterator<Item = T>) -> Self {
-        if len <= Knob::UncountedEntries.cap(FEW_ENTRIES) {
+    pub(crate) fn of<T: IntoIterator<Item = Tag>>(len: usize, items: impl Iterator<Item = T>) -> Self {
+        if len <= Knob::UncountedEntries.cap(MAX_UNCOUNTED_ITEMS) {
             return Self(None);
         }
         let mut counts = Self(Some(Box::default()));
-        entries.for_each(|tags| counts.replace(&Owners::new(), owners(tags)));
+        items.for_each(|tags| counts.replace(&Owners::new(), owners(tags)));
         counts
     }
 
     /// How many of a key's `stored` items readers see. Calls `scan` only for a small key.
-    pub(crate) fn visible(&self, stored: usize, authors: &Authors, walk: impl FnOnce() -> usize) -> usize {
-        if !authors.any_veiled() {
+    pub(crate) fn visible_count(&self, stored: usize, authors: &Authors, scan: impl FnOnce() -> usize) -> usize {
+        if !authors.may_hide_entries() {
             return stored;
         }
         let Some(counts) = &self.0 else {
-            debug_assert!(stored <= Knob::UncountedEntries.cap(FEW_ENTRIES), "a key of {stored} entries has no counts");
-            return walk();
+            debug_assert!(
+                stored <= Knob::UncountedEntries.cap(MAX_UNCOUNTED_ITEMS),
+                "a key of {stored} entries has no counts"
+            );
+            return scan();
         };
-        let is_hidden = |owners: &Owners| owners.iter().all(|origin| authors.standing(*origin) != Standing::Up);
+        let is_hidden = |owners: &Owners| owners.iter().all(|origin| authors.status(*origin) != OriginStatus::Up);
         stored - counts.iter().filter(|(owners, _)| is_hidden(owners)).map(|(_, count)| count).sum::<usize>()
     }
 }
@@ -79,8 +82,8 @@ fn owners(tags: impl IntoIterator<Item = Tag>) -> Owners {
         if tag.owner.is_shared() {
             return Owners::new();
         }
-        if let Err(place) = owners.binary_search(&tag.origin) {
-            owners.insert(place, tag.origin);
+        if let Err(index) = owners.binary_search(&tag.origin) {
+            owners.insert(index, tag.origin);
         }
     }
     owners
@@ -92,23 +95,23 @@ mod tests {
 
     use super::*;
     use crate::dot::Owner;
-    use crate::life::Age;
+    use crate::uptime::Uptime;
 
     #[test]
     fn a_large_key_is_not_scanned_while_a_node_is_down() {
         let [up, down] = [0, 1].map(OriginIx::new);
         let mut authors = Authors::default();
         for ix in [up, down] {
-            authors.enter(ix, Origin(ix.index() as u64), Standing::Hidden { since: Age::default() });
+            authors.register(ix, Origin(ix.index() as u64), OriginStatus::Hidden { since: Uptime::default() });
         }
-        authors.set_standing(up, Standing::Up);
+        authors.set_status(up, OriginStatus::Up);
         let tag = |origin, owner| Tag { origin, owner, seq: 1, stamp: Hlc(1) };
-        let entries = [
+        let items = [
             vec![tag(down, Owner::NODE), tag(down, Owner::session(0))],
             vec![tag(down, Owner::NODE), tag(up, Owner::NODE)],
             vec![tag(down, Owner::NODE), tag(down, Owner::SHARED)],
         ];
-        let counts = OwnerCounts::of(3, entries.into_iter());
-        assert_eq!(counts.visible(3, &authors, || panic!("the key was scanned")), 2);
+        let counts = OwnerCounts::of(3, items.into_iter());
+        assert_eq!(counts.visible_count(3, &authors, || panic!("the key was scanned")), 2);
     }
 }

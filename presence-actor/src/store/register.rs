@@ -12,15 +12,15 @@ use headcount_cluster::{Hlc, Origin, WallMs};
 
 use super::authors::Authors;
 use super::cost;
-use super::erase::Erase;
+use super::counter_tombstones::{CounterTombstones, ErasedContribution, TombstoneKey};
+use super::erase::Erasure;
 use super::ledger::{Ledger, Slot};
-use super::spent::{Spent, SpentCount, SpentKey};
-use super::summary::{FEW_ROWS, Summary};
+use super::summary::{MAX_UNCACHED_ENTRIES, Summary};
 use crate::blob::Blob;
 use crate::dot::{OriginIx, Owner, Tag};
-use crate::few::Few;
-use crate::integer::integer;
-use crate::op::Step;
+use crate::inline_vec::InlineVec;
+use crate::integer::parse_integer;
+use crate::op::CounterStep;
 
 /// The expiry that a string value sets for its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,65 +64,65 @@ impl Content<'_> {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Row {
+pub(crate) struct Entry {
     pub(crate) tag: Tag,
-    held: Held,
+    stored: StoredContent,
 }
 
 /// The stored content. It is the size of a value, because data that few entries need is stored out of line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Held {
+enum StoredContent {
     /// A value whose key does not expire.
-    Lasting(Blob),
+    Permanent(Blob),
     Value(Box<(Blob, ValueExpiry)>),
     Count(Box<Contribution>),
 }
 
-impl Row {
+impl Entry {
     pub(crate) fn value(tag: Tag, value: &[u8], expiry: ValueExpiry) -> Self {
-        let held = match expiry {
-            ValueExpiry::Never => Held::Lasting(value.into()),
-            ValueExpiry::Superseded | ValueExpiry::At(_) => Held::Value(Box::new((value.into(), expiry))),
+        let stored = match expiry {
+            ValueExpiry::Never => StoredContent::Permanent(value.into()),
+            ValueExpiry::Superseded | ValueExpiry::At(_) => StoredContent::Value(Box::new((value.into(), expiry))),
         };
-        Self { tag, held }
+        Self { tag, stored }
     }
 
     pub(crate) fn count(tag: Tag, contribution: Contribution) -> Self {
-        Self { tag, held: Held::Count(Box::new(contribution)) }
+        Self { tag, stored: StoredContent::Count(Box::new(contribution)) }
     }
 
     pub(crate) fn content(&self) -> Content<'_> {
-        match &self.held {
-            Held::Lasting(value) => Content::Value { value, expiry: ValueExpiry::Never },
-            Held::Value(held) => Content::Value { value: &held.0, expiry: held.1 },
-            Held::Count(count) => Content::Count(count),
+        match &self.stored {
+            StoredContent::Permanent(value) => Content::Value { value, expiry: ValueExpiry::Never },
+            StoredContent::Value(stored) => Content::Value { value: &stored.0, expiry: stored.1 },
+            StoredContent::Count(count) => Content::Count(count),
         }
     }
 
     pub(crate) fn contribution(&self) -> Option<&Contribution> {
-        match &self.held {
-            Held::Count(count) => Some(count),
-            Held::Lasting(_) | Held::Value(_) => None,
+        match &self.stored {
+            StoredContent::Count(count) => Some(count),
+            StoredContent::Permanent(_) | StoredContent::Value(_) => None,
         }
     }
 
     fn contribution_mut(&mut self) -> Option<&mut Contribution> {
-        match &mut self.held {
-            Held::Count(count) => Some(count),
-            Held::Lasting(_) | Held::Value(_) => None,
+        match &mut self.stored {
+            StoredContent::Count(count) => Some(count),
+            StoredContent::Permanent(_) | StoredContent::Value(_) => None,
         }
     }
 
     /// Marks a value's expiry as superseded by an expiry entry.
     pub(crate) fn supersede_expiry(&mut self, key: &[u8], ledger: &mut Ledger) {
         let before = cost::of_content(key, self.content());
-        match &mut self.held {
-            Held::Lasting(value) => {
+        match &mut self.stored {
+            StoredContent::Permanent(value) => {
                 let value = std::mem::take(value);
-                self.held = Held::Value(Box::new((value, ValueExpiry::Superseded)));
+                self.stored = StoredContent::Value(Box::new((value, ValueExpiry::Superseded)));
             }
-            Held::Value(held) => held.1 = ValueExpiry::Superseded,
-            Held::Count(_) => {}
+            StoredContent::Value(stored) => stored.1 = ValueExpiry::Superseded,
+            StoredContent::Count(_) => {}
         }
         ledger.cost_changed(before, cost::of_content(key, self.content()));
     }
@@ -130,12 +130,12 @@ impl Row {
 
 /// What a reader sees in a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum View<'a> {
+pub(crate) enum VisibleValue<'a> {
     Bytes(&'a Blob),
     Integer(i64),
 }
 
-impl<'a> View<'a> {
+impl<'a> VisibleValue<'a> {
     /// Its bytes, borrowed if they are stored and allocated otherwise.
     pub(crate) fn as_bytes(self) -> Cow<'a, [u8]> {
         match self {
@@ -154,7 +154,7 @@ impl<'a> View<'a> {
     /// The value as an integer, or `None` if it is not one.
     pub(crate) fn integer(self) -> Option<i64> {
         match self {
-            Self::Bytes(blob) => integer(blob).ok(),
+            Self::Bytes(blob) => parse_integer(blob).ok(),
             Self::Integer(number) => Some(number),
         }
     }
@@ -162,31 +162,32 @@ impl<'a> View<'a> {
 
 /// The register's key and field, and the indexes to update when it changes.
 #[derive(Debug)]
-pub(crate) struct Desk<'a> {
+pub(crate) struct RegisterContext<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) field: Option<&'a [u8]>,
     pub(crate) ledger: &'a mut Ledger,
     /// `None` if no peer could send a snapshot.
-    pub(crate) spent: Option<&'a mut Spent>,
+    pub(crate) tombstones: Option<&'a mut CounterTombstones>,
 }
 
-impl Desk<'_> {
-    pub(crate) fn added(&mut self, row: &Row) {
+impl RegisterContext<'_> {
+    pub(crate) fn entry_added(&mut self, entry: &Entry) {
         let slot = self.field.map_or(Slot::String, Slot::Field);
-        self.ledger.added(self.key, slot, &row.tag, row.content().bytes());
-        self.ledger.cost_changed(0, cost::of_content(self.key, row.content()));
+        self.ledger.entry_added(self.key, slot, &entry.tag, entry.content().bytes());
+        self.ledger.cost_changed(0, cost::of_content(self.key, entry.content()));
     }
 
-    pub(crate) fn removed(&mut self, row: &Row) {
+    pub(crate) fn entry_removed(&mut self, entry: &Entry) {
         let slot = self.field.map_or(Slot::String, Slot::Field);
-        self.ledger.removed(self.key, slot, &row.tag, row.content().bytes());
-        self.ledger.cost_changed(cost::of_content(self.key, row.content()), 0);
+        self.ledger.entry_removed(self.key, slot, &entry.tag, entry.content().bytes());
+        self.ledger.cost_changed(cost::of_content(self.key, entry.content()), 0);
     }
 
-    fn spent(&mut self, row: &Row) {
-        if let (Content::Count(count), Some(spent)) = (row.content(), self.spent.as_deref_mut()) {
-            let key = SpentKey { key: self.key, field: self.field, origin: row.tag.origin, owner: row.tag.owner };
-            spent.record(key, SpentCount { epoch: count.epoch, seq: row.tag.seq, total: count.total });
+    fn record_tombstone(&mut self, entry: &Entry) {
+        if let (Content::Count(count), Some(tombstones)) = (entry.content(), self.tombstones.as_deref_mut()) {
+            let key =
+                TombstoneKey { key: self.key, field: self.field, origin: entry.tag.origin, owner: entry.tag.owner };
+            tombstones.record(key, ErasedContribution { epoch: count.epoch, seq: entry.tag.seq, total: count.total });
         }
     }
 }
@@ -194,97 +195,112 @@ impl Desk<'_> {
 /// The entries of a slot.
 #[derive(Debug, Default)]
 pub(crate) struct Register {
-    pub(crate) rows: Few<Row, Summary>,
+    pub(crate) entries: InlineVec<Entry, Summary>,
 }
 
 impl Register {
-    pub(crate) const EMPTY: Self = Self { rows: Few::Other(None) };
+    pub(crate) const EMPTY: Self = Self { entries: InlineVec::Heap(None) };
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.rows.is_empty()
+        self.entries.is_empty()
     }
 
     pub(crate) fn tags(&self) -> impl Iterator<Item = Tag> {
-        self.rows.iter().map(|row| row.tag)
+        self.entries.iter().map(|entry| entry.tag)
     }
 
     /// The value that counts as last written, among entries for which `is_visible` holds.
-    pub(crate) fn winner(&self, authors: &Authors, sees: impl Fn(&Tag) -> bool) -> Option<(&Tag, &Blob, ValueExpiry)> {
-        self.rows
+    pub(crate) fn winner(
+        &self,
+        authors: &Authors,
+        is_visible: impl Fn(&Tag) -> bool,
+    ) -> Option<(&Tag, &Blob, ValueExpiry)> {
+        self.entries
             .iter()
-            .filter_map(|row| match row.content() {
-                Content::Value { value, expiry } if sees(&row.tag) => Some((&row.tag, value, expiry)),
+            .filter_map(|entry| match entry.content() {
+                Content::Value { value, expiry } if is_visible(&entry.tag) => Some((&entry.tag, value, expiry)),
                 Content::Value { .. } | Content::Count(_) => None,
             })
-            .reduce(|known, other| if rank(other.0, authors) >= rank(known.0, authors) { other } else { known })
+            .reduce(
+                |known, other| {
+                    if write_order(other.0, authors) >= write_order(known.0, authors) { other } else { known }
+                },
+            )
     }
 
     /// What readers see.
-    pub(crate) fn view(&self, authors: &Authors) -> Option<View<'_>> {
-        if let [row] = &*self.rows {
-            return authors.sees(&row.tag).then(|| match row.content() {
-                Content::Value { value, .. } => View::Bytes(value),
-                Content::Count(count) => View::Integer(count.total.saturating_sub(count.erased)),
+    pub(crate) fn view(&self, authors: &Authors) -> Option<VisibleValue<'_>> {
+        if let [entry] = &*self.entries {
+            return authors.is_visible(&entry.tag).then(|| match entry.content() {
+                Content::Value { value, .. } => VisibleValue::Bytes(value),
+                Content::Count(count) => VisibleValue::Integer(count.total.saturating_sub(count.erased)),
             });
         }
-        let look = || self.look(authors);
-        self.summary().map_or_else(look, |summary| summary.view(authors.sight(), look))
+        let compute = || self.compute_view(authors);
+        self.summary().map_or_else(compute, |summary| summary.view(authors.visibility_version(), compute))
     }
 
     /// Computes the visible value by scanning all entries.
-    pub(crate) fn look(&self, authors: &Authors) -> Option<View<'_>> {
-        let winner = self.winner(authors, |tag| authors.sees(tag)).map(|(_, value, _)| value);
+    pub(crate) fn compute_view(&self, authors: &Authors) -> Option<VisibleValue<'_>> {
+        let winner = self.winner(authors, |tag| authors.is_visible(tag)).map(|(_, value, _)| value);
         let mut counted = false;
         let mut sum = 0_i128;
-        for row in self.rows.iter() {
-            if let (Content::Count(count), true) = (row.content(), authors.sees(&row.tag)) {
+        for entry in self.entries.iter() {
+            if let (Content::Count(count), true) = (entry.content(), authors.is_visible(&entry.tag)) {
                 counted = true;
                 sum += i128::from(count.total) - i128::from(count.erased);
             }
         }
         match (winner, counted) {
             (None, false) => None,
-            (None, true) => Some(View::Integer(saturate(sum))),
-            (Some(value), false) => Some(View::Bytes(value)),
-            (Some(value), true) => Some(match integer(value) {
-                Ok(base) => View::Integer(saturate(sum + i128::from(base))),
-                Err(_) => View::Bytes(value),
+            (None, true) => Some(VisibleValue::Integer(saturate(sum))),
+            (Some(value), false) => Some(VisibleValue::Bytes(value)),
+            (Some(value), true) => Some(match parse_integer(value) {
+                Ok(base) => VisibleValue::Integer(saturate(sum + i128::from(base))),
+                Err(_) => VisibleValue::Bytes(value),
             }),
         }
     }
 
     /// The expiry that the last written value gives its key, hidden values included, and the origin that set it.
     pub(crate) fn expiry(&self, authors: &Authors) -> Option<(OriginIx, ValueExpiry)> {
-        let look = || self.winner(authors, |_| true).map(|(tag, _, expiry)| (tag.origin, expiry));
-        self.summary().map_or_else(look, |summary| summary.expiry(look))
+        let compute = || self.winner(authors, |_| true).map(|(tag, _, expiry)| (tag.origin, expiry));
+        self.summary().map_or_else(compute, |summary| summary.expiry(compute))
     }
 
     /// The cached summary, if there are many entries.
     fn summary(&self) -> Option<&Summary> {
-        self.rows.note().filter(|_| self.rows.len() > Knob::UnsummarizedRows.cap(FEW_ROWS))
+        self.entries.cache().filter(|_| self.entries.len() > Knob::UnsummarizedEntries.cap(MAX_UNCACHED_ENTRIES))
     }
 
     /// The latest write that readers see; decides between types.
     pub(crate) fn newest(&self, authors: &Authors) -> Option<(Hlc, Origin)> {
-        self.rows.iter().filter(|row| authors.sees(&row.tag)).map(|row| rank(&row.tag, authors)).max()
+        self.entries
+            .iter()
+            .filter(|entry| authors.is_visible(&entry.tag))
+            .map(|entry| write_order(&entry.tag, authors))
+            .max()
     }
 
     /// An origin's own contribution.
     pub(crate) fn contribution(&self, origin: OriginIx, owner: Owner) -> Option<&Contribution> {
-        self.rows.iter().filter(|row| row.tag.origin == origin && row.tag.owner == owner).find_map(Row::contribution)
+        self.entries
+            .iter()
+            .filter(|entry| entry.tag.origin == origin && entry.tag.owner == owner)
+            .find_map(Entry::contribution)
     }
 
     /// Removes the observed entries. From a contribution that has grown since, removes only the observed part.
-    pub(crate) fn erase(&mut self, erase: &Erase<'_>, desk: &mut Desk<'_>) {
-        self.rows.retain(|row| {
-            if erase.covers(&row.tag) {
-                desk.removed(row);
-                desk.spent(row);
+    pub(crate) fn erase(&mut self, erase: &Erasure<'_>, context: &mut RegisterContext<'_>) {
+        self.entries.retain(|entry| {
+            if erase.covers(&entry.tag) {
+                context.entry_removed(entry);
+                context.record_tombstone(entry);
                 return false;
             }
-            let tag = row.tag;
-            if let Some(count) = row.contribution_mut()
-                && let Some(part) = erase.part_of(desk.field, &tag, count.epoch)
+            let tag = entry.tag;
+            if let Some(count) = entry.contribution_mut()
+                && let Some(part) = erase.observed_part(context.field, &tag, count.epoch)
                 && (count.erased_through + 1..tag.seq).contains(&part.seq)
             {
                 count.erased_through = part.seq;
@@ -297,51 +313,56 @@ impl Register {
     /// Puts a value in place of what was observed. Where that is one value of the same owner, the entry stays.
     pub(crate) fn replace(
         &mut self,
-        erase: &Erase<'_>,
+        erase: &Erasure<'_>,
         tag: Tag,
         value: &[u8],
         expiry: ValueExpiry,
-        desk: &mut Desk<'_>,
+        context: &mut RegisterContext<'_>,
     ) {
-        if expiry == ValueExpiry::Never && self.rewrite(tag, value, desk.ledger) {
+        if expiry == ValueExpiry::Never && self.overwrite(tag, value, context.ledger) {
             return;
         }
-        self.erase(erase, desk);
-        self.put(tag, value, expiry, desk);
+        self.erase(erase, context);
+        self.put(tag, value, expiry, context);
     }
 
     /// Overwrites a non-expiring value in place if it is the only entry and has the same author and owner. Returns
     /// whether it did.
-    pub(crate) fn rewrite(&mut self, tag: Tag, value: &[u8], ledger: &mut Ledger) -> bool {
-        let Few::One(Row { tag: known, held: Held::Lasting(held) }) = &mut self.rows else { return false };
-        if !tag.succeeds(known) {
+    pub(crate) fn overwrite(&mut self, tag: Tag, value: &[u8], ledger: &mut Ledger) -> bool {
+        let InlineVec::One(Entry { tag: known, stored: StoredContent::Permanent(stored) }) = &mut self.entries else {
+            return false;
+        };
+        if !tag.supersedes(known) {
             return false;
         }
-        ledger.resized(held.len(), value.len());
+        ledger.value_resized(stored.len(), value.len());
         *known = tag;
-        held.assign(value);
+        stored.assign(value);
         true
     }
 
     /// Adds a value, after [`erase`](Self::erase) took what it replaces.
-    fn put(&mut self, tag: Tag, value: &[u8], expiry: ValueExpiry, desk: &mut Desk<'_>) {
+    fn put(&mut self, tag: Tag, value: &[u8], expiry: ValueExpiry, context: &mut RegisterContext<'_>) {
         // A snapshot may have brought a later value of the same author already; this one is then superseded.
-        let superseded = self.rows.iter().any(|row| {
-            row.tag.origin == tag.origin && row.tag.seq >= tag.seq && matches!(row.content(), Content::Value { .. })
+        let superseded = self.entries.iter().any(|entry| {
+            entry.tag.origin == tag.origin
+                && entry.tag.seq >= tag.seq
+                && matches!(entry.content(), Content::Value { .. })
         });
         if !superseded {
-            let row = Row::value(tag, value, expiry);
-            desk.added(&row);
-            self.rows.push(row);
+            let entry = Entry::value(tag, value, expiry);
+            context.entry_added(&entry);
+            self.entries.push(entry);
         }
     }
 
     /// Applies a step of a contribution.
-    pub(crate) fn step(&mut self, tag: Tag, step: Step, desk: &mut Desk<'_>) {
-        let known = self.rows.iter_mut().filter(|row| row.tag.origin == tag.origin && row.tag.owner == tag.owner);
-        let mut known = known.filter_map(|row| match &mut row.held {
-            Held::Count(count) => Some((&mut row.tag, count)),
-            Held::Lasting(_) | Held::Value(_) => None,
+    pub(crate) fn apply_step(&mut self, tag: Tag, step: CounterStep, context: &mut RegisterContext<'_>) {
+        let known =
+            self.entries.iter_mut().filter(|entry| entry.tag.origin == tag.origin && entry.tag.owner == tag.owner);
+        let mut known = known.filter_map(|entry| match &mut entry.stored {
+            StoredContent::Count(count) => Some((&mut entry.tag, count)),
+            StoredContent::Permanent(_) | StoredContent::Value(_) => None,
         });
         if let Some((known_tag, count)) = known.next() {
             if known_tag.seq >= tag.seq {
@@ -362,17 +383,17 @@ impl Register {
             count.erased_through = tag.seq - 1;
             count.erased = step.total.wrapping_sub(step.delta);
         }
-        let row = Row::count(tag, count);
-        desk.added(&row);
-        self.rows.push(row);
+        let entry = Entry::count(tag, count);
+        context.entry_added(&entry);
+        self.entries.push(entry);
     }
 
     /// Removes the entries that match `should_remove`, for owners that have left.
-    pub(crate) fn drop_rows(&mut self, doomed: impl Fn(&Tag) -> bool, desk: &mut Desk<'_>) {
-        self.rows.retain(|row| {
-            let keep = !doomed(&row.tag);
+    pub(crate) fn drop_entries(&mut self, should_remove: impl Fn(&Tag) -> bool, context: &mut RegisterContext<'_>) {
+        self.entries.retain(|entry| {
+            let keep = !should_remove(&entry.tag);
             if !keep {
-                desk.removed(row);
+                context.entry_removed(entry);
             }
             keep
         });
@@ -380,7 +401,7 @@ impl Register {
 }
 
 /// The order of concurrent writes: by stamp, then by origin. Never by index, which differs between nodes.
-pub(crate) fn rank(tag: &Tag, authors: &Authors) -> (Hlc, Origin) {
+pub(crate) fn write_order(tag: &Tag, authors: &Authors) -> (Hlc, Origin) {
     (tag.stamp, authors.name(tag.origin))
 }
 
@@ -394,7 +415,7 @@ mod tests {
 
     #[test]
     fn an_entry_is_the_size_of_its_tag_and_value() {
-        assert_eq!((size_of::<Tag>(), size_of::<Row>(), size_of::<Register>()), (24, 40, 40));
+        assert_eq!((size_of::<Tag>(), size_of::<Entry>(), size_of::<Register>()), (24, 40, 40));
         assert_eq!(size_of::<crate::store::members::Tags>(), 24);
     }
 }

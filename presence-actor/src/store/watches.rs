@@ -2,7 +2,7 @@
 //!
 //! A change is the difference, slot by slot, between what readers see before and after an operation. This one rule
 //! covers hidden entries, expired keys, merged snapshots and plain writes, and never reports anything invisible. Code
-//! that is about to change a watched key first *touches* it, which records the affected slots (`before.rs`) for
+//! that is about to change a watched key first *touches* it, which records the affected slots (`before_image.rs`) for
 //! comparison afterwards. Watched keys are not copied, so watching a million keys costs nothing until they change, and
 //! a change costs only what it touches. Without watchers the overhead is a single check.
 //!
@@ -16,16 +16,16 @@ use headcount_cluster::WallMs;
 use headcount_cluster::knobs::Knob;
 
 use super::authors::Authors;
-use super::before::{Before, Spot};
+use super::before_image::{BeforeImage, WatchedSlot};
 use super::change::{Change, WatchEvent};
-use super::entry::Entry;
+use super::key_state::KeyState;
 use super::ledger::OwnedSlot;
 use crate::blob::Blob;
 use crate::element::ElementKey;
 use crate::limits::MAX_WATCHED_ENTRIES;
 use crate::op::Action;
 use crate::pubsub::Mailbox;
-use crate::rows::Rows;
+use crate::segmented_map::SegmentedMap;
 
 /// Identifies a watcher on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,13 +63,13 @@ struct Watcher {
 #[derive(Debug)]
 pub(crate) struct Watches {
     seed: u64,
-    keys: Rows<Vec<Watcher>>,
-    prefixes: Rows<Vec<Watcher>>,
+    keys: SegmentedMap<Vec<Watcher>>,
+    prefixes: SegmentedMap<Vec<Watcher>>,
     /// How many of the prefixes have this length: a key is looked up once for each.
     lengths: BTreeMap<usize, usize>,
     count: usize,
     last_id: u64,
-    touched: BTreeMap<Blob, Before>,
+    touched: BTreeMap<Blob, BeforeImage>,
     /// A key whose changes are not recorded while one command makes very many.
     muted: Option<Blob>,
     /// Keys that are hidden by expiry and have been reported to watchers as expired.
@@ -83,8 +83,8 @@ impl Watches {
     pub(crate) fn new(seed: u64) -> Self {
         Self {
             seed,
-            keys: Rows::new(seed),
-            prefixes: Rows::new(seed),
+            keys: SegmentedMap::new(seed),
+            prefixes: SegmentedMap::new(seed),
             lengths: BTreeMap::new(),
             count: 0,
             last_id: 0,
@@ -108,30 +108,30 @@ impl Watches {
         self.last_id += 1;
         self.count += 1;
         let id = WatchId(self.last_id);
-        let rows = match selector {
+        let map = match selector {
             Selector::Key(_) => &mut self.keys,
             Selector::Prefix(_) => &mut self.prefixes,
         };
         let name = selector.bytes();
-        if rows.get(name).is_none() && matches!(selector, Selector::Prefix(_)) {
+        if map.get(name).is_none() && matches!(selector, Selector::Prefix(_)) {
             *self.lengths.entry(name.len()).or_default() += 1;
         }
-        rows.get_or_insert_with(name, Vec::new).push(Watcher { id, mailbox });
+        map.get_or_insert_with(name, Vec::new).push(Watcher { id, mailbox });
         id
     }
 
     pub(crate) fn remove(&mut self, selector: &Selector, id: WatchId) {
-        let rows = match selector {
+        let map = match selector {
             Selector::Key(_) => &mut self.keys,
             Selector::Prefix(_) => &mut self.prefixes,
         };
         let name = selector.bytes();
-        let Some(watchers) = rows.get_mut(name) else { return };
+        let Some(watchers) = map.get_mut(name) else { return };
         let before = watchers.len();
         watchers.retain(|watcher| watcher.id != id);
         self.count -= before - watchers.len();
         if watchers.is_empty() {
-            rows.remove(name);
+            map.remove(name);
             if let (Selector::Prefix(_), Some(count)) = (selector, self.lengths.get_mut(&name.len())) {
                 *count -= 1;
                 self.lengths.retain(|_, count| *count > 0);
@@ -150,19 +150,19 @@ impl Watches {
 
     /// The watchers of a key.
     fn watchers(&self, key: &[u8]) -> impl Iterator<Item = &Watcher> {
-        let beginnings = self.lengths.keys().map_while(|length| key.get(..*length));
-        let prefixes = beginnings.filter_map(|beginning| self.prefixes.get(beginning));
+        let key_prefixes = self.lengths.keys().map_while(|length| key.get(..*length));
+        let prefixes = key_prefixes.filter_map(|prefix| self.prefixes.get(prefix));
         self.keys.get(key).into_iter().chain(prefixes).flatten()
     }
 
     /// Whether any watcher observes a key.
     #[inline]
     pub(crate) fn covers(&self, key: &[u8]) -> bool {
-        !self.is_empty() && self.any_watcher(key)
+        !self.is_empty() && self.has_watcher(key)
     }
 
     #[inline(never)] // so that an unwatched write pays only for the check in `covers`
-    fn any_watcher(&self, key: &[u8]) -> bool {
+    fn has_watcher(&self, key: &[u8]) -> bool {
         self.muted.as_deref() != Some(key) && self.watchers(key).next().is_some()
     }
 
@@ -172,22 +172,22 @@ impl Watches {
     }
 
     /// The watchers of the muted key get a gap of this length when they are next notified.
-    pub(crate) fn unmute(&mut self, entries: usize) {
+    pub(crate) fn unmute(&mut self, items: usize) {
         if let Some(key) = self.muted.take() {
-            self.skip(&key, entries);
+            self.skip(&key, items);
         }
     }
 
     /// So many entries of a key change that its watchers get a gap instead.
-    pub(crate) fn skip(&mut self, key: &[u8], entries: usize) {
+    pub(crate) fn skip(&mut self, key: &[u8], items: usize) {
         if self.covers(key) {
-            self.touched.insert(key.into(), Before::skipping(entries));
+            self.touched.insert(key.into(), BeforeImage::skipping(items));
         }
     }
 
     /// Hands a gap to the watchers of a key. Returns how many changes they miss.
-    pub(crate) fn deliver_gap(&self, key: &[u8], entries: usize) -> usize {
-        self.watchers(key).map(|watcher| watcher.mailbox.skip(entries)).sum()
+    pub(crate) fn deliver_gap(&self, key: &[u8], items: usize) -> usize {
+        self.watchers(key).map(|watcher| watcher.mailbox.skip(items)).sum()
     }
 
     /// Hands changes of a key to its watchers. Returns how many older ones were dropped for them.
@@ -198,88 +198,99 @@ impl Watches {
         self.watchers(key).map(push).sum()
     }
 
-    fn before(&mut self, key: &[u8], entry: Option<&Entry>, authors: &Authors) -> &mut Before {
+    fn before_image(&mut self, key: &[u8], state: Option<&KeyState>, authors: &Authors) -> &mut BeforeImage {
         let hidden = self.expired.contains(key);
-        let new = || if hidden { Before::hidden() } else { Before::new(entry, authors) };
+        let new = || if hidden { BeforeImage::hidden() } else { BeforeImage::new(state, authors) };
         self.touched.entry(key.into()).or_insert_with(new)
     }
 
     /// Records a slot that is about to change, or with `None` only the key's deadline.
-    pub(crate) fn touch(&mut self, rows: &Rows<Entry>, key: &[u8], spot: Option<Spot>, authors: &Authors) {
+    pub(crate) fn touch(
+        &mut self,
+        keys: &SegmentedMap<KeyState>,
+        key: &[u8],
+        slot: Option<WatchedSlot>,
+        authors: &Authors,
+    ) {
         if self.covers(key) {
-            let entry = rows.get(key);
-            let before = self.before(key, entry, authors);
-            if let Some(spot) = spot {
-                before.note(spot, entry, authors);
+            let state = keys.get(key);
+            let before = self.before_image(key, state, authors);
+            if let Some(slot) = slot {
+                before.record(slot, state, authors);
             }
         }
     }
 
     /// Any slot of a key may be about to change.
-    pub(crate) fn touch_all(&mut self, rows: &Rows<Entry>, key: &[u8], authors: &Authors) {
+    pub(crate) fn touch_all(&mut self, keys: &SegmentedMap<KeyState>, key: &[u8], authors: &Authors) {
         if !self.covers(key) {
             return;
         }
-        let entry = rows.get(key);
-        let entries = entry.map_or(0, Entry::stored_entries);
-        if entries > Knob::WatchedEntries.cap(MAX_WATCHED_ENTRIES) && !self.expired.contains(key) {
-            self.skip(key, entries);
+        let state = keys.get(key);
+        let items = state.map_or(0, KeyState::stored_items);
+        if items > Knob::WatchedEntries.cap(MAX_WATCHED_ENTRIES) && !self.expired.contains(key) {
+            self.skip(key, items);
         } else {
-            self.before(key, entry, authors).note_all(entry, authors);
+            self.before_image(key, state, authors).record_all(state, authors);
         }
     }
 
     /// An owner's entries at a location are about to change, or to be hidden or shown.
-    pub(crate) fn touch_place(&mut self, rows: &Rows<Entry>, (key, slot): &(Blob, OwnedSlot), authors: &Authors) {
+    pub(crate) fn touch_location(
+        &mut self,
+        keys: &SegmentedMap<KeyState>,
+        (key, slot): &(Blob, OwnedSlot),
+        authors: &Authors,
+    ) {
         if self.is_empty() {
             return;
         }
         match slot {
-            OwnedSlot::String => self.touch(rows, key, Some(Spot::String), authors),
-            OwnedSlot::Member(member) => self.touch(rows, key, Some(Spot::Member(member.clone())), authors),
-            OwnedSlot::Field(field) => self.touch(rows, key, Some(Spot::Field(field.clone())), authors),
-            OwnedSlot::Element(name) => self.touch(rows, key, Some(Spot::Element(**name)), authors),
+            OwnedSlot::String => self.touch(keys, key, Some(WatchedSlot::String), authors),
+            OwnedSlot::Member(member) => self.touch(keys, key, Some(WatchedSlot::Member(member.clone())), authors),
+            OwnedSlot::Field(field) => self.touch(keys, key, Some(WatchedSlot::Field(field.clone())), authors),
+            OwnedSlot::Element(name) => self.touch(keys, key, Some(WatchedSlot::Element(**name)), authors),
         }
     }
 
     /// Records what an operation is about to change. `first` identifies the first element that it pushes. The end of a
     /// session touches the locations of its entries individually instead.
-    pub(crate) fn touch_scope(
+    pub(crate) fn touch_action(
         &mut self,
-        rows: &Rows<Entry>,
+        keys: &SegmentedMap<KeyState>,
         action: &Action<'_>,
         first: impl FnOnce(i64) -> ElementKey,
         authors: &Authors,
     ) {
-        let mut touch = |key: &[u8], spot| self.touch(rows, key, Some(spot), authors);
+        let mut touch = |key: &[u8], slot| self.touch(keys, key, Some(slot), authors);
         match action {
-            Action::Set { key, .. } | Action::Del { key, .. } => self.touch_all(rows, key.0, authors),
+            Action::Set { key, .. } | Action::Del { key, .. } => self.touch_all(keys, key.0, authors),
             Action::Sadd { key, members, .. } | Action::Srem { key, members, .. } => {
-                members.0.iter().for_each(|member| touch(key.0, Spot::Member(member.0.into())));
+                members.0.iter().for_each(|member| touch(key.0, WatchedSlot::Member(member.0.into())));
             }
             Action::Hset { key, pairs, .. } => {
-                pairs.0.chunks_exact(2).for_each(|pair| touch(key.0, Spot::Field(pair[0].0.into())));
+                pairs.0.chunks_exact(2).for_each(|pair| touch(key.0, WatchedSlot::Field(pair[0].0.into())));
             }
             Action::Hdel { key, fields, .. } => {
-                fields.0.iter().for_each(|field| touch(key.0, Spot::Field(field.0.into())));
+                fields.0.iter().for_each(|field| touch(key.0, WatchedSlot::Field(field.0.into())));
             }
             Action::Incr { key, field, .. } => {
-                touch(key.0, field.map_or(Spot::String, |field| Spot::Field(field.0.into())));
+                touch(key.0, field.map_or(WatchedSlot::String, |field| WatchedSlot::Field(field.0.into())));
             }
-            Action::Expire { key, .. } => self.touch(rows, key.0, None, authors),
+            Action::Expire { key, .. } => self.touch(keys, key.0, None, authors),
             Action::Push { key, position, values, .. } => {
                 let first = first(*position);
                 for index in 0..values.0.len() as u32 {
-                    touch(key.0, Spot::Element(ElementKey { index, ..first }));
+                    touch(key.0, WatchedSlot::Element(ElementKey { index, ..first }));
                 }
             }
-            Action::Take { key, element, .. } => touch(key.0, Spot::Element(*element)),
-            Action::EndSession { .. } | Action::Settled { .. } => {}
+            Action::Pop { key, element, .. } => touch(key.0, WatchedSlot::Element(*element)),
+            Action::EndSession { .. } | Action::ResultsAcked { .. } => {}
         }
     }
 
     /// Drains the touched keys, so that their changes can be reported.
-    pub(crate) fn take_touched(&mut self) -> BTreeMap<Blob, Before> {
+    pub(crate) fn take_touched(&mut self) -> BTreeMap<Blob, BeforeImage> {
         std::mem::take(&mut self.touched)
     }
 

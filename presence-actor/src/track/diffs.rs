@@ -20,16 +20,16 @@ use crate::watch::Watch;
 /// The first diff is available immediately and lists all present sessions as joins; it may be empty. Each later diff
 /// has the changes since the previous one. A slow reader gets fewer, larger diffs and never a gap.
 pub struct PresenceDiffs {
-    row_key: Bytes,
+    hash_key: Bytes,
     watch: Watch,
     shared: Weak<Shared>,
     roster: Roster,
-    begun: bool,
+    started: bool,
 }
 
 impl PresenceDiffs {
-    pub(crate) fn new(row_key: Bytes, watch: Watch, shared: Weak<Shared>) -> Self {
-        Self { row_key, watch, shared, roster: Roster::default(), begun: false }
+    pub(crate) fn new(hash_key: Bytes, watch: Watch, shared: Weak<Shared>) -> Self {
+        Self { hash_key, watch, shared, roster: Roster::default(), started: false }
     }
 
     /// Receives the next diff, or `None` once the node has stopped. Cancel safe: dropping the future loses no diff.
@@ -52,9 +52,9 @@ impl PresenceDiffs {
         (if gap { Changed::All } else { Changed::Fields(fields) }, ended)
     }
 
-    fn difference(&mut self, changed: Changed) -> Diff {
+    fn next_diff(&mut self, changed: Changed) -> Diff {
         let Some(shared) = self.shared.upgrade() else { return Diff::default() };
-        shared.read(|state, now| self.roster.difference(state, &self.row_key, changed, now))
+        shared.read(|state, now| self.roster.diff(state, &self.hash_key, changed, now))
     }
 }
 
@@ -63,9 +63,9 @@ impl Stream for PresenceDiffs {
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Diff>> {
         let (changed, ended) = self.poll_changed(context);
-        let begun = std::mem::replace(&mut self.begun, true);
-        let diff = self.difference(if begun { changed } else { Changed::All });
-        if !begun || !diff.is_empty() {
+        let started = std::mem::replace(&mut self.started, true);
+        let diff = self.next_diff(if started { changed } else { Changed::All });
+        if !started || !diff.is_empty() {
             return Poll::Ready(Some(diff));
         }
         if ended { Poll::Ready(None) } else { Poll::Pending }
@@ -74,6 +74,6 @@ impl Stream for PresenceDiffs {
 
 impl fmt::Debug for PresenceDiffs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PresenceDiffs").field("row_key", &self.row_key).finish_non_exhaustive()
+        f.debug_struct("PresenceDiffs").field("row_key", &self.hash_key).finish_non_exhaustive()
     }
 }

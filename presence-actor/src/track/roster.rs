@@ -24,31 +24,31 @@ pub(crate) enum Changed {
 #[derive(Debug, Default)]
 pub(crate) struct Roster {
     /// Sessions and the keys they are tracked under, by field.
-    told: BTreeMap<Bytes, (Bytes, Present)>,
+    reported: BTreeMap<Bytes, (Bytes, Present)>,
     /// How many of these sessions each key has; at least one.
     sessions: BTreeMap<Bytes, usize>,
 }
 
 impl Roster {
     /// Computes the changes since the last diff. Empty once the node has stopped.
-    pub(crate) fn difference(&mut self, state: &State, row_key: &[u8], changed: Changed, now: WallMs) -> Diff {
+    pub(crate) fn diff(&mut self, state: &State, hash_key: &[u8], changed: Changed, now: WallMs) -> Diff {
         let mut diff = Diff::default();
-        let (fields, mut there) = match changed {
+        let (fields, mut current) = match changed {
             Changed::All => {
-                let Ok(there) = state.present(row_key, now) else { return diff };
-                (self.told.keys().chain(there.keys()).cloned().collect(), there)
+                let Ok(current) = state.presences(hash_key, now) else { return diff };
+                (self.reported.keys().chain(current.keys()).cloned().collect(), current)
             }
             Changed::Fields(fields) => {
-                let session = |field: &Bytes| Some((field.clone(), state.present_in(row_key, field, now)?));
-                let there = fields.iter().filter_map(session).collect();
-                (fields, there)
+                let session = |field: &Bytes| Some((field.clone(), state.presence_at(hash_key, field, now)?));
+                let current = fields.iter().filter_map(session).collect();
+                (fields, current)
             }
         };
         for field in fields {
-            let new = there.remove(&field);
+            let new = current.remove(&field);
             let old = match &new {
-                Some(session) => self.told.insert(field, session.clone()),
-                None => self.told.remove(&field),
+                Some(session) => self.reported.insert(field, session.clone()),
+                None => self.reported.remove(&field),
             };
             if old == new {
                 continue;
@@ -59,13 +59,13 @@ impl Roster {
                 }
             }
         }
-        self.count(&mut diff);
+        self.update_counts(&mut diff);
         diff
     }
 
     /// Counts the sessions that a diff adds and removes, and notes in it which keys got their first and which lost
     /// their last.
-    fn count(&mut self, diff: &mut Diff) {
+    fn update_counts(&mut self, diff: &mut Diff) {
         let changed = |part: &Presences, key: &Bytes| part.get(key).map_or(0, Vec::len);
         let keys: BTreeSet<&Bytes> = diff.joins.keys().chain(diff.leaves.keys()).collect();
         for key in keys {

@@ -15,18 +15,18 @@ use crate::presences::PresenceRef;
 #[must_use = "the session leaves when this guard is dropped: keep it with `let _seat = ..`, as `let _ = ..` drops it at once"]
 pub struct Tracked {
     presence: ClusterPresence,
-    row_key: Bytes,
+    hash_key: Bytes,
     field: Bytes,
     reference: PresenceRef,
 }
 
 impl Tracked {
-    pub(super) async fn start(presence: ClusterPresence, row_key: Bytes, key: &[u8], meta: &[u8]) -> Result<Self> {
-        let written =
-            presence.begin(|data, owner, now| data.track(lasting_no_longer(owner), &row_key, key, meta, now))?;
+    pub(super) async fn start(presence: ClusterPresence, hash_key: Bytes, key: &[u8], meta: &[u8]) -> Result<Self> {
+        let written = presence
+            .begin_write(|replica, owner, now| replica.track(ephemeral_owner(owner), &hash_key, key, meta, now))?;
         let (reference, field) = written.value.clone();
         // From here on the guard removes the entry, also when the confirmation fails or the caller drops this future.
-        let tracked = Self { presence: presence.clone(), row_key, field, reference };
+        let tracked = Self { presence: presence.clone(), hash_key, field, reference };
         presence.confirm(Ok(written)).await?;
         Ok(tracked)
     }
@@ -43,22 +43,22 @@ impl Tracked {
     /// [`Error::TooLarge`](crate::Error::TooLarge), [`Error::Closed`](crate::Error::Closed), and with an
     /// acknowledging handle [`Error::NotConfirmed`](crate::Error::NotConfirmed), which keeps the new meta.
     pub async fn update(&self, meta: impl Arg) -> Result<()> {
-        let written = self.presence.begin(|data, owner, now| {
-            data.hset(lasting_no_longer(owner), &self.row_key, &[&self.field, &meta.arg_bytes()], now)
+        let written = self.presence.begin_write(|replica, owner, now| {
+            replica.hset(ephemeral_owner(owner), &self.hash_key, &[&self.field, &meta.arg_bytes()], now)
         });
         self.presence.confirm(written).await.map(drop)
     }
 }
 
 /// The owner of a tracked entry. It is never shared, because presence must not outlive its node.
-fn lasting_no_longer(handle: Owner) -> Owner {
+fn ephemeral_owner(handle: Owner) -> Owner {
     if handle.is_shared() { Owner::NODE } else { handle }
 }
 
 impl Drop for Tracked {
     fn drop(&mut self) {
         // This fails only after the node has left, and its peers then drop its ephemeral entries anyway.
-        let _ = self.presence.write(|state, _, now| state.replica.hdel(&self.row_key, &[&self.field], now));
+        let _ = self.presence.write(|state, _, now| state.replica.hdel(&self.hash_key, &[&self.field], now));
     }
 }
 

@@ -12,7 +12,7 @@ use crate::args::Arg;
 use crate::error::Result;
 use crate::handle::HasHandle;
 use crate::presences::Presences;
-use crate::presences::rows::key_of;
+use crate::presences::keys::topic_key;
 use crate::watch::Watching as _;
 
 /// Tracking which sessions are present, for handles of a node and of [`LocalPresence`](crate::LocalPresence).
@@ -45,9 +45,9 @@ pub trait Tracking: HasHandle {
     /// [`Error::TooLarge`](crate::Error::TooLarge), [`Error::Closed`](crate::Error::Closed), and with an
     /// acknowledging handle [`Error::NotConfirmed`](crate::Error::NotConfirmed); nothing is tracked then.
     fn track(&self, topic: impl Arg, key: impl Arg, meta: impl Arg) -> impl Future<Output = Result<Tracked>> + Send {
-        let row_key = key_of(&topic.arg_bytes());
+        let hash_key = topic_key(&topic.arg_bytes());
         let (key, meta) = (Bytes::copy_from_slice(&key.arg_bytes()), Bytes::copy_from_slice(&meta.arg_bytes()));
-        async move { Tracked::start(self.handle().clone(), row_key, &key, &meta).await }
+        async move { Tracked::start(self.handle().clone(), hash_key, &key, &meta).await }
     }
 
     /// All sessions that are present under a topic, in the whole cluster.
@@ -55,10 +55,10 @@ pub trait Tracking: HasHandle {
     /// # Errors
     /// [`Error::Closed`](crate::Error::Closed).
     fn presences(&self, topic: impl Arg) -> impl Future<Output = Result<Presences>> + Send {
-        let row_key = key_of(&topic.arg_bytes());
+        let hash_key = topic_key(&topic.arg_bytes());
         async move {
-            let copied = self.handle().read(|state, now| state.copy_present(&row_key, now))?;
-            Ok(copied.presences())
+            let copy = self.handle().read(|state, now| state.copy_presences(&hash_key, now))?;
+            Ok(copy.presences())
         }
     }
 
@@ -84,14 +84,14 @@ pub trait Tracking: HasHandle {
     /// # Errors
     /// [`Error::Closed`](crate::Error::Closed).
     fn shared_presences(&self, topic: impl Arg) -> impl Future<Output = Result<Arc<Presences>>> + Send {
-        let row_key = key_of(&topic.arg_bytes());
+        let hash_key = topic_key(&topic.arg_bytes());
         async move {
-            let (kept, copied) = self.handle().read(|state, now| {
-                let kept = state.kept_present(&row_key, now)?;
-                let copied = kept.get().is_none().then(|| state.copy_present(&row_key, now)).transpose();
-                copied.map(|copied| (kept, copied.unwrap_or_default()))
+            let (cache, copy) = self.handle().read(|state, now| {
+                let cache = state.presence_cache(&hash_key, now)?;
+                let copy = cache.get().is_none().then(|| state.copy_presences(&hash_key, now)).transpose();
+                copy.map(|copy| (cache, copy.unwrap_or_default()))
             })?;
-            Ok(Arc::clone(kept.get_or_init(|| Arc::new(copied.presences()))))
+            Ok(Arc::clone(cache.get_or_init(|| Arc::new(copy.presences()))))
         }
     }
 
@@ -100,10 +100,10 @@ pub trait Tracking: HasHandle {
     /// # Errors
     /// As [`watch`](crate::Watching::watch).
     fn watch_presences(&self, topic: impl Arg) -> impl Future<Output = Result<PresenceDiffs>> + Send {
-        let row_key = key_of(&topic.arg_bytes());
+        let hash_key = topic_key(&topic.arg_bytes());
         async move {
-            let watch = self.handle().watch(row_key.clone()).await?;
-            Ok(PresenceDiffs::new(row_key, watch, Arc::downgrade(self.handle().shared())))
+            let watch = self.handle().watch(hash_key.clone()).await?;
+            Ok(PresenceDiffs::new(hash_key, watch, Arc::downgrade(self.handle().shared())))
         }
     }
 }

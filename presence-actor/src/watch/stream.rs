@@ -61,7 +61,7 @@ impl Watch {
     /// [`Error::Closed`].
     pub fn current(&mut self) -> Result<Vec<Change>> {
         let shared = self.shared.upgrade().ok_or(Error::Closed)?;
-        shared.write(|state, now| state.replica.watched_now(&self.selector, &self.mailbox, now))
+        shared.write(|state, now| state.replica.reset_watch(&self.selector, &self.mailbox, now))
     }
 
     /// Like [`current`](Self::current), but `read` copies what it needs directly from the state.
@@ -79,7 +79,7 @@ impl Watch {
 
     /// Waits for the next expiry that this watch must process itself. Ready once its deadline has passed.
     fn poll_deadlines(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        let Some(shared) = self.shared.upgrade().filter(|shared| !shared.is_attended()) else { return Poll::Pending };
+        let Some(shared) = self.shared.upgrade().filter(|shared| !shared.has_actor()) else { return Poll::Pending };
         let timer = if let Some(timer) = &mut self.timer {
             timer
         } else {

@@ -7,10 +7,10 @@
 
 #![allow(clippy::disallowed_methods)] // it measures real time
 
-mod call;
 #[allow(dead_code)] // the other benchmarks use more of it
 #[path = "../measure/mod.rs"]
 mod measure;
+mod operation;
 #[path = "../../../cluster/tests/ports/mod.rs"]
 mod ports;
 #[allow(dead_code, clippy::unwrap_used)] // the tests of presence over a Redis use more of it
@@ -22,14 +22,14 @@ use std::time::{Duration, Instant};
 
 use headcount::{LocalPresence, Node, Presence, RedisPresence};
 
-use crate::call::{Call, Caller};
 use crate::measure::{ROUNDS, median, start};
+use crate::operation::{Caller, Operation};
 use crate::server::Server;
 
 /// Concurrent tasks, in the second half of the table.
-const AT_ONCE: usize = 64;
+const CONCURRENCY: usize = 64;
 /// The minimum duration of a round.
-const ROUND: Duration = Duration::from_millis(60);
+const MIN_ROUND_TIME: Duration = Duration::from_millis(60);
 /// The node names, in the cluster and on the Redis backend.
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
@@ -40,23 +40,23 @@ fn main() {
 
 async fn compare() {
     let local = LocalPresence::new();
-    let nodes = cluster().await;
-    let redis = over_redis().await;
+    let nodes = start_cluster().await;
+    let redis = start_redis().await;
     println!("thousand calls per second, median of {ROUNDS} rounds; the three nodes take turns calling\n");
-    println!("{:38}one at a time{:27}{AT_ONCE} at once", "", "");
+    println!("{:38}one at a time{:27}{CONCURRENCY} at once", "", "");
     println!("{:26}{}", "", "    Local   cluster     Redis  ".repeat(2));
     // A command-line argument filters the operations.
-    let word = std::env::args().skip(1).find(|word| !word.starts_with('-')).unwrap_or_default();
-    for call in Call::ALL.into_iter().filter(|call| call.label().contains(&word)) {
+    let filter = std::env::args().skip(1).find(|filter| !filter.starts_with('-')).unwrap_or_default();
+    for call in Operation::ALL.into_iter().filter(|call| call.label().contains(&filter)) {
         let mut cells = Vec::new();
-        for tasks in [1, AT_ONCE] {
+        for tasks in [1, CONCURRENCY] {
             let local = rate(call, tasks, std::slice::from_ref(&local), &[]).await;
             let in_cluster = rate(call, tasks, &nodes.iter().map(Node::presence).collect::<Vec<_>>(), &nodes).await;
-            let there = match &redis {
+            let on_redis = match &redis {
                 Some((_, presences)) => format!("{:.1}", rate(call, tasks, presences, &[]).await),
                 None => "-".to_owned(),
             };
-            cells.push(format!("{local:>9.1} {in_cluster:>9.1} {there:>9}"));
+            cells.push(format!("{local:>9.1} {in_cluster:>9.1} {on_redis:>9}"));
         }
         println!("{:26}{}", call.label(), cells.join("  "));
     }
@@ -65,7 +65,7 @@ async fn compare() {
     }
 }
 
-async fn cluster() -> Vec<Node> {
+async fn start_cluster() -> Vec<Node> {
     let mut nodes: Vec<Node> = Vec::new();
     for name in NAMES {
         let node = start(name, nodes.first()).await;
@@ -78,7 +78,7 @@ async fn cluster() -> Vec<Node> {
     nodes
 }
 
-async fn over_redis() -> Option<(Server, Vec<RedisPresence>)> {
+async fn start_redis() -> Option<(Server, Vec<RedisPresence>)> {
     let found = Command::new("redis-server").arg("--version").stdout(Stdio::null()).status();
     if found.is_err() {
         println!(
@@ -95,7 +95,7 @@ async fn over_redis() -> Option<(Server, Vec<RedisPresence>)> {
 }
 
 /// Thousands of calls a second: the median of rounds that are long enough to measure.
-async fn rate<P: Presence>(call: Call, tasks: usize, presences: &[P], nodes: &[Node]) -> f64 {
+async fn rate<P: Presence>(call: Operation, tasks: usize, presences: &[P], nodes: &[Node]) -> f64 {
     let mut callers = Vec::new();
     for task in 0..tasks {
         callers.push(Caller::new(call, task, presences).await);
@@ -120,7 +120,7 @@ async fn rate<P: Presence>(call: Call, tasks: usize, presences: &[P], nodes: &[N
             tokio::task::yield_now().await;
         }
         let elapsed = begin.elapsed();
-        if elapsed < ROUND {
+        if elapsed < MIN_ROUND_TIME {
             count *= 2;
         } else {
             rates.push((count * tasks) as f64 / elapsed.as_secs_f64() / 1e3);

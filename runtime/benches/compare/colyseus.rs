@@ -18,8 +18,8 @@ const FILES: [&str; 3] = ["package.json", "package-lock.json", "bench.mjs"];
 pub(crate) struct Colyseus {
     /// Its name and versions.
     pub(crate) version: String,
-    orders: ChildStdin,
-    answers: Lines<BufReader<ChildStdout>>,
+    stdin: ChildStdin,
+    stdout: Lines<BufReader<ChildStdout>>,
     _process: Competitor,
 }
 
@@ -28,23 +28,23 @@ impl Colyseus {
     pub(crate) fn start() -> Result<Self, Unavailable> {
         let mut node = Command::new("node");
         // Check for `node` first, because npm would report a misleading error.
-        node.arg("--version").output().map_err(Unavailable::running("node", "nodejs"))?;
+        node.arg("--version").output().map_err(Unavailable::on_spawn("node", "nodejs"))?;
         let directory = install()?;
         let started = Competitor::start(Command::new("node").arg("bench.mjs").current_dir(directory));
-        let mut process = started.map_err(Unavailable::running("node", "nodejs"))?;
-        let (orders, answers) = process.0.stdin.take().zip(process.0.stdout.take()).expect("both are piped");
-        let mut answers = BufReader::new(answers).lines();
-        let Some(Ok(version)) = answers.next() else {
+        let mut process = started.map_err(Unavailable::on_spawn("node", "nodejs"))?;
+        let (stdin, stdout) = process.0.stdin.take().zip(process.0.stdout.take()).expect("both are piped");
+        let mut stdout = BufReader::new(stdout).lines();
+        let Some(Ok(version)) = stdout.next() else {
             return Err(Unavailable::Failed("node bench.mjs", "see its error above".to_owned()));
         };
-        Ok(Self { version, orders, answers, _process: process })
+        Ok(Self { version, stdin, stdout, _process: process })
     }
 
     /// How long `count` awaited calls take.
     pub(crate) fn round(&mut self, operation: &str, count: u64) -> Duration {
-        writeln!(self.orders, "{operation} {count}").expect("the Node process reads");
-        let answer = self.answers.next().expect("the Node process answers").expect("a line");
-        Duration::from_secs_f64(answer.parse().expect("seconds"))
+        writeln!(self.stdin, "{operation} {count}").expect("the Node process reads");
+        let line = self.stdout.next().expect("the Node process answers").expect("a line");
+        Duration::from_secs_f64(line.parse().expect("seconds"))
     }
 }
 
@@ -59,7 +59,7 @@ fn install() -> Result<PathBuf, Unavailable> {
     // Not `npm ci`: it wants an optional dependency's builds for every platform to be in the lock file.
     let arguments = ["install", "--omit=optional", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline"];
     let npm = Command::new("npm").args(arguments).current_dir(&target).output();
-    let output = npm.map_err(Unavailable::running("npm", "npm"))?;
+    let output = npm.map_err(Unavailable::on_spawn("npm", "npm"))?;
     if output.status.success() {
         return Ok(target);
     }

@@ -19,7 +19,7 @@ pub(crate) enum Unavailable {
 
 impl Unavailable {
     /// Maps an error from starting `program`, which the system package `package` provides.
-    pub(crate) fn running(program: &'static str, package: &'static str) -> impl FnOnce(io::Error) -> Self {
+    pub(crate) fn on_spawn(program: &'static str, package: &'static str) -> impl FnOnce(io::Error) -> Self {
         move |error| match error.kind() {
             io::ErrorKind::NotFound => Self::Missing(program, package),
             _ => Self::Failed(program, error.to_string()),

@@ -8,20 +8,20 @@
 
 mod colyseus;
 mod competitor;
+mod dataset;
 #[path = "../measure/mod.rs"]
 mod measure;
 mod memory;
 mod merging;
 mod redis;
-mod rows;
 mod speed;
 
-use rows::Rows;
+use dataset::Dataset;
 
 fn main() {
     // Ignore the flags that the bench runner adds.
-    if let Some(rows) = std::env::args().find_map(|arg| Rows::from_flag(&arg)) {
-        println!("{}", memory::of_headcount(rows));
+    if let Some(dataset) = std::env::args().find_map(|arg| Dataset::from_flag(&arg)) {
+        println!("{}", memory::headcount_bytes(dataset));
         return;
     }
     speed::compare();

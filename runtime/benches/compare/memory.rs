@@ -3,43 +3,43 @@
 use headcount::LocalPresence;
 
 use crate::competitor::Unavailable;
-use crate::measure::{self, MILLION, resident};
+use crate::dataset::Dataset;
+use crate::measure::{self, MILLION, resident_bytes};
 use crate::redis::Redis;
-use crate::rows::Rows;
 
 /// Prints the comparison.
 pub(crate) fn compare() {
     println!("memory, bytes per entry, including overhead         headcount      Redis     ratio");
-    let mut without = None;
-    for rows in Rows::ALL {
-        let bytes = measure::alone(rows.flag()).parse::<u64>().expect("a number of bytes");
+    let mut unavailable = None;
+    for dataset in Dataset::ALL {
+        let bytes = measure::run_in_subprocess(dataset.flag()).parse::<u64>().expect("a number of bytes");
         let ours = bytes as f64 / MILLION as f64;
-        match of_redis(rows) {
+        match redis_bytes(dataset) {
             Ok(bytes) => {
                 let theirs = bytes as f64 / MILLION as f64;
-                println!("  {:<48}  {ours:>9.1}  {theirs:>9.1}  {:>8.2}", rows.label(), ours / theirs);
+                println!("  {:<48}  {ours:>9.1}  {theirs:>9.1}  {:>8.2}", dataset.label(), ours / theirs);
             }
             Err(reason) => {
-                println!("  {:<48}  {ours:>9.1}  not measured", rows.label());
-                without = Some(reason);
+                println!("  {:<48}  {ours:>9.1}  not measured", dataset.label());
+                unavailable = Some(reason);
             }
         }
     }
-    if let Some(reason) = without {
+    if let Some(reason) = unavailable {
         println!("  no Redis to compare memory with: {reason}");
     }
     println!();
 }
 
 /// Bytes by which this process grows.
-pub(crate) fn of_headcount(rows: Rows) -> u64 {
+pub(crate) fn headcount_bytes(dataset: Dataset) -> u64 {
     let presence = LocalPresence::new();
-    let before = resident();
-    rows.write(&presence, 0..MILLION);
-    resident() - before
+    let before = resident_bytes();
+    dataset.write(&presence, 0..MILLION);
+    resident_bytes() - before
 }
 
-fn of_redis(rows: Rows) -> Result<u64, Unavailable> {
+fn redis_bytes(dataset: Dataset) -> Result<u64, Unavailable> {
     let failed = |error: std::io::Error| Unavailable::Failed("redis-server", error.to_string());
-    Redis::start()?.memory_of(rows).map_err(failed)
+    Redis::start()?.memory_of(dataset).map_err(failed)
 }

@@ -15,15 +15,15 @@ use std::time::{Duration, Instant};
 
 use headcount::{ClusterPresence, Node, Presence};
 
-use crate::measure::{MILLION, now, start};
-use crate::rows::Rows;
+use crate::dataset::Dataset;
+use crate::measure::{MILLION, expect_ready, start};
 
 /// How long an idle node is read.
-const IDLE: Duration = Duration::from_secs(2);
+const IDLE_TIME: Duration = Duration::from_secs(2);
 /// After a wait of at least this length, the run queue time is sampled.
-const LONG: Duration = Duration::from_micros(50);
+const LONG_WAIT: Duration = Duration::from_micros(50);
 /// It is also sampled at this interval, so that a later sample covers only the wait in question.
-const ASKED_AFTER: Duration = Duration::from_micros(200);
+const SCHEDSTAT_INTERVAL: Duration = Duration::from_micros(200);
 /// The width of a histogram bucket, in nanoseconds.
 const BUCKET_NS: usize = 100;
 /// Waits of ten milliseconds or more share the last bucket.
@@ -31,9 +31,9 @@ const BUCKETS: usize = 100_000;
 /// The number of runs over which the longest wait is reported.
 const RUNS: usize = 3;
 /// Entries that the peer writes before it waits for their confirmation.
-const BURST: u64 = 20_000;
+const BURST_ENTRIES: u64 = 20_000;
 /// How often the peer is polled for unconfirmed writes.
-const ASKED_EVERY: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Prints the waits.
 pub(crate) fn measure() {
@@ -43,61 +43,61 @@ pub(crate) fn measure() {
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
     runtime.block_on(async {
         idle().await.print("an idle node");
-        for rows in Rows::ALL {
-            longest_of(async || snapshot(rows).await).await.print(&format!("snapshot of {}", rows.label()));
+        for dataset in Dataset::ALL {
+            merge_runs(async || snapshot(dataset).await).await.print(&format!("snapshot of {}", dataset.label()));
         }
-        for rows in Rows::ALL {
-            longest_of(async || operations(rows).await).await.print(&format!("operations for {}", rows.label()));
+        for dataset in Dataset::ALL {
+            merge_runs(async || operations(dataset).await).await.print(&format!("operations for {}", dataset.label()));
         }
     });
 }
 
 /// The combined latencies of several runs.
-async fn longest_of(run: impl AsyncFn() -> Waits) -> Waits {
+async fn merge_runs(run: impl AsyncFn() -> Latencies) -> Latencies {
     let mut all = run().await;
     for _ in 1..RUNS {
-        all.join(&run().await);
+        all.merge(&run().await);
     }
     all
 }
 
-async fn idle() -> Waits {
+async fn idle() -> Latencies {
     let [a, b] = pair().await;
     let reader = Reader::start(&b);
-    tokio::time::sleep(IDLE).await;
-    let waits = reader.stop();
+    tokio::time::sleep(IDLE_TIME).await;
+    let latencies = reader.stop();
     leave([a, b]).await;
-    waits
+    latencies
 }
 
 /// A joining node loads a peer's snapshot.
-async fn snapshot(rows: Rows) -> Waits {
+async fn snapshot(dataset: Dataset) -> Latencies {
     let a = start("a", None).await;
     a.ready().await.expect("a ready node");
-    rows.write(&a.presence(), 0..MILLION);
+    dataset.write(&a.presence(), 0..MILLION);
     let b = start("b", Some(&a)).await;
     let reader = Reader::start(&b);
     b.ready().await.expect("a ready node");
-    let waits = reader.stop();
+    let latencies = reader.stop();
     assert_eq!((a.digest(), b.stats().presence.snapshots_loaded), (b.digest(), 1));
     leave([a, b]).await;
-    waits
+    latencies
 }
 
 /// A node receives a peer's writes. They come in bursts, so that the writer uses no core during the merge.
-async fn operations(rows: Rows) -> Waits {
+async fn operations(dataset: Dataset) -> Latencies {
     let [a, b] = pair().await;
     let reader = Reader::start(&b);
-    for first in (0..MILLION).step_by(BURST as usize) {
-        rows.write(&a.presence(), first..first + BURST);
+    for first in (0..MILLION).step_by(BURST_ENTRIES as usize) {
+        dataset.write(&a.presence(), first..first + BURST_ENTRIES);
         while a.stats().presence.unconfirmed_ops > 0 {
-            tokio::time::sleep(ASKED_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
-    let waits = reader.stop();
+    let latencies = reader.stop();
     assert_eq!((a.digest(), b.stats().presence.snapshots_loaded), (b.digest(), 0));
     leave([a, b]).await;
-    waits
+    latencies
 }
 
 async fn pair() -> [Node; 2] {
@@ -116,7 +116,7 @@ async fn leave(nodes: [Node; 2]) {
 /// A thread that reads until it is stopped.
 struct Reader {
     stop: Arc<AtomicBool>,
-    thread: JoinHandle<Waits>,
+    thread: JoinHandle<Latencies>,
 }
 
 impl Reader {
@@ -126,97 +126,97 @@ impl Reader {
         Self { stop, thread: std::thread::spawn(move || read(&presence, writer.as_deref(), &stopped)) }
     }
 
-    fn stop(self) -> Waits {
+    fn stop(self) -> Latencies {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().expect("a reader")
     }
 }
 
-fn read(presence: &ClusterPresence, writer: Option<&str>, stopped: &AtomicBool) -> Waits {
-    let mut waits = Waits { counts: vec![0; BUCKETS], longest: Duration::ZERO, longest_with_cores: None };
-    let mut without_core = WithoutCore::of(["thread-self"].into_iter().chain(writer));
+fn read(presence: &ClusterPresence, writer: Option<&str>, stopped: &AtomicBool) -> Latencies {
+    let mut latencies = Latencies { counts: vec![0; BUCKETS], longest: Duration::ZERO, longest_adjusted: None };
+    let mut run_queue = RunQueueWait::new(["thread-self"].into_iter().chain(writer));
     let mut since = Instant::now();
-    let mut asked = since;
+    let mut sampled = since;
     while !stopped.load(Ordering::Relaxed) {
-        now(presence.hget("probe", "field")).expect("a read");
+        expect_ready(presence.hget("probe", "field")).expect("a read");
         // Measure from the end of one read to the end of the next, so that no time is missed.
         let end = Instant::now();
         let wait = end - since;
-        waits.note(wait);
+        latencies.record(wait);
         since = end;
-        if wait >= LONG || end - asked >= ASKED_AFTER {
-            waits.note_with_cores(wait, without_core.since_last());
+        if wait >= LONG_WAIT || end - sampled >= SCHEDSTAT_INTERVAL {
+            latencies.record_adjusted(wait, run_queue.since_last());
             since = Instant::now();
-            asked = since;
+            sampled = since;
         }
     }
-    waits
+    latencies
 }
 
 /// How long the reads took.
-struct Waits {
+struct Latencies {
     /// A histogram with buckets of `BUCKET_NS`.
     counts: Vec<u64>,
     longest: Duration,
     /// The longest wait minus the run queue time of the reader and the node, if the system reports it.
-    longest_with_cores: Option<Duration>,
+    longest_adjusted: Option<Duration>,
 }
 
-impl Waits {
-    fn note(&mut self, wait: Duration) {
+impl Latencies {
+    fn record(&mut self, wait: Duration) {
         let bucket = wait.as_nanos() as usize / BUCKET_NS;
         self.counts[bucket.min(BUCKETS - 1)] += 1;
         self.longest = self.longest.max(wait);
     }
 
-    fn note_with_cores(&mut self, wait: Duration, without_core: Option<Duration>) {
-        let with_cores = without_core.map(|without| wait.saturating_sub(without));
-        self.longest_with_cores = self.longest_with_cores.max(with_cores);
+    fn record_adjusted(&mut self, wait: Duration, run_queue: Option<Duration>) {
+        let adjusted = run_queue.map(|queued| wait.saturating_sub(queued));
+        self.longest_adjusted = self.longest_adjusted.max(adjusted);
     }
 
-    fn join(&mut self, other: &Self) {
+    fn merge(&mut self, other: &Self) {
         self.counts.iter_mut().zip(&other.counts).for_each(|(count, more)| *count += more);
         self.longest = self.longest.max(other.longest);
-        self.longest_with_cores = self.longest_with_cores.max(other.longest_with_cores);
+        self.longest_adjusted = self.longest_adjusted.max(other.longest_adjusted);
     }
 
     /// The shortest time that `share` of the reads did not exceed.
     fn percentile(&self, share: f64) -> Duration {
         let reads: u64 = self.counts.iter().sum();
         let mut left = (reads as f64 * share) as u64;
-        let within = |count: &u64| {
-            let within = *count > left;
+        let is_reached = |count: &u64| {
+            let is_reached = *count > left;
             left = left.saturating_sub(*count);
-            within
+            is_reached
         };
-        let bucket = self.counts.iter().position(within).unwrap_or(BUCKETS);
+        let bucket = self.counts.iter().position(is_reached).unwrap_or(BUCKETS);
         Duration::from_nanos(((bucket + 1) * BUCKET_NS) as u64)
     }
 
     fn print(&self, label: &str) {
         let micros = |wait: Duration| wait.as_secs_f64() * 1e6;
         let reads = self.counts.iter().sum::<u64>() as f64 / 1e6;
-        let with_cores = self.longest_with_cores.map(|wait| format!("{:.0}", micros(wait)));
+        let adjusted = self.longest_adjusted.map(|wait| format!("{:.0}", micros(wait)));
         println!(
             "  {label:<54}  {reads:>5.1}  {:>17.1}  {:>10.0}  {:>28}",
             micros(self.percentile(0.999)),
             micros(self.longest),
-            with_cores.as_deref().unwrap_or("unknown"),
+            adjusted.as_deref().unwrap_or("unknown"),
         );
     }
 }
 
 /// The time for which threads were runnable but had no core, as Linux counts it.
-struct WithoutCore {
-    counts: Option<Vec<File>>,
+struct RunQueueWait {
+    schedstats: Option<Vec<File>>,
     before: Option<Duration>,
 }
 
-impl WithoutCore {
+impl RunQueueWait {
     /// Takes thread names as they appear in `/proc`.
-    fn of<'a>(threads: impl Iterator<Item = &'a str>) -> Self {
-        let counts = threads.map(|thread| File::open(format!("/proc/{thread}/schedstat")).ok()).collect();
-        let mut this = Self { counts, before: None };
+    fn new<'a>(threads: impl Iterator<Item = &'a str>) -> Self {
+        let schedstats = threads.map(|thread| File::open(format!("/proc/{thread}/schedstat")).ok()).collect();
+        let mut this = Self { schedstats, before: None };
         this.before = this.total();
         this
     }
@@ -228,14 +228,14 @@ impl WithoutCore {
     }
 
     fn total(&self) -> Option<Duration> {
-        self.counts.as_ref()?.iter().map(waited_for_core).sum()
+        self.schedstats.as_ref()?.iter().map(read_run_queue_wait).sum()
     }
 }
 
 /// The second field of a `schedstat` file.
-fn waited_for_core(count: &File) -> Option<Duration> {
+fn read_run_queue_wait(schedstat: &File) -> Option<Duration> {
     let mut text = [0; 80];
-    let length = count.read_at(&mut text, 0).ok()?;
+    let length = schedstat.read_at(&mut text, 0).ok()?;
     let waited = std::str::from_utf8(&text[..length]).ok()?.split(' ').nth(1)?.parse().ok()?;
     Some(Duration::from_nanos(waited))
 }
@@ -244,7 +244,7 @@ fn waited_for_core(count: &File) -> Option<Duration> {
 fn thread_of(node: &Node) -> Option<String> {
     let name = format!("headcount-{}", node.me().node);
     let mut tasks = std::fs::read_dir("/proc/self/task").ok()?.flatten();
-    let is_it = |comm: String| comm.trim_end() == name;
-    let task = tasks.find(|task| std::fs::read_to_string(task.path().join("comm")).is_ok_and(is_it))?;
+    let has_name = |comm: String| comm.trim_end() == name;
+    let task = tasks.find(|task| std::fs::read_to_string(task.path().join("comm")).is_ok_and(has_name))?;
     Some(format!("self/task/{}", task.file_name().to_string_lossy()))
 }

@@ -8,13 +8,13 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use crate::competitor::{Competitor, Unavailable};
+use crate::dataset::Dataset;
 use crate::measure::MILLION;
-use crate::rows::Rows;
 
 /// Commands that are sent before their replies are read.
-const PIPELINE: u64 = 10_000;
+const PIPELINE_DEPTH: u64 = 10_000;
 /// Connection attempts to a starting Redis, ten milliseconds apart.
-const ATTEMPTS: usize = 500;
+const CONNECT_ATTEMPTS: usize = 500;
 
 /// A running Redis and a connection to it.
 #[derive(Debug)]
@@ -35,21 +35,21 @@ impl Redis {
         command.args(["--port", &port.to_string()]).arg("--dir").arg(directory.path());
         // Redis 6.2 opens its log before it enters its directory.
         command.arg("--logfile").arg(directory.path().join("log"));
-        let process = Competitor::start(&mut command).map_err(Unavailable::running("redis-server", "redis-server"))?;
+        let process = Competitor::start(&mut command).map_err(Unavailable::on_spawn("redis-server", "redis-server"))?;
         let connection = BufReader::new(connect(port).map_err(failed)?);
         Ok(Self { connection, _process: process, _directory: directory })
     }
 
     /// Bytes that it allocates for a million entries.
-    pub(crate) fn memory_of(&mut self, rows: Rows) -> io::Result<u64> {
+    pub(crate) fn memory_of(&mut self, dataset: Dataset) -> io::Result<u64> {
         let before = self.used_memory()?;
         let mut pipeline = Vec::new();
-        for first in (0..MILLION).step_by(PIPELINE as usize) {
+        for first in (0..MILLION).step_by(PIPELINE_DEPTH as usize) {
             pipeline.clear();
-            (first..first + PIPELINE).for_each(|n| push_command(&mut pipeline, &rows.command(n)));
+            (first..first + PIPELINE_DEPTH).for_each(|n| push_command(&mut pipeline, &dataset.command(n)));
             self.connection.get_mut().write_all(&pipeline)?;
-            for _ in 0..PIPELINE {
-                self.line()?;
+            for _ in 0..PIPELINE_DEPTH {
+                self.read_line()?;
             }
         }
         Ok(self.used_memory()? - before)
@@ -60,7 +60,7 @@ impl Redis {
         let mut used = None;
         // The reply is a bulk string of lines, the last of which is empty.
         loop {
-            let line = self.line()?;
+            let line = self.read_line()?;
             match line.strip_prefix("used_memory:") {
                 Some(bytes) => used = bytes.parse().ok(),
                 None if line.is_empty() => return used.ok_or(io::ErrorKind::InvalidData.into()),
@@ -69,7 +69,7 @@ impl Redis {
         }
     }
 
-    fn line(&mut self) -> io::Result<String> {
+    fn read_line(&mut self) -> io::Result<String> {
         let mut line = String::new();
         if self.connection.read_line(&mut line)? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
@@ -81,11 +81,11 @@ impl Redis {
     }
 }
 
-fn push_command(pipeline: &mut Vec<u8>, words: &[String]) {
+fn push_command(pipeline: &mut Vec<u8>, args: &[String]) {
     let mut push = |part: String| pipeline.extend_from_slice(part.as_bytes());
-    push(format!("*{}\r\n", words.len()));
-    for word in words {
-        push(format!("${}\r\n{word}\r\n", word.len()));
+    push(format!("*{}\r\n", args.len()));
+    for arg in args {
+        push(format!("${}\r\n{arg}\r\n", arg.len()));
     }
 }
 
@@ -96,7 +96,7 @@ fn free_port() -> io::Result<u16> {
 /// Connects as soon as it listens.
 fn connect(port: u16) -> io::Result<TcpStream> {
     let mut attempt = TcpStream::connect((Ipv4Addr::LOCALHOST, port));
-    for _ in 0..ATTEMPTS {
+    for _ in 0..CONNECT_ATTEMPTS {
         if attempt.is_ok() {
             break;
         }

@@ -14,16 +14,16 @@ use headcount::{LocalPresence, Presence, Subscription};
 use parking_lot::Mutex;
 
 use crate::colyseus::Colyseus;
-use crate::measure::{ROUNDS, median, millions, now};
+use crate::measure::{ROUNDS, expect_ready, median, millions_per_second};
 
 /// Fields, members and keys that are used in turn; a power of two.
 const PLAYERS: usize = 4096;
 /// Members of a small set; a power of two.
-const FEW: usize = 16;
+const SMALL_SET_MEMBERS: usize = 16;
 /// Members of the set that is listed.
-const LISTED: usize = 1000;
+const LISTED_MEMBERS: usize = 1000;
 /// The minimum duration of a round.
-const ROUND: Duration = Duration::from_millis(40);
+const MIN_ROUND_TIME: Duration = Duration::from_millis(40);
 
 #[derive(Debug, Clone, Copy)]
 enum Operation {
@@ -33,7 +33,7 @@ enum Operation {
     Set,
     Get,
     Sadd,
-    SaddFew,
+    SaddSmall,
     Smembers,
     Publish,
 }
@@ -46,7 +46,7 @@ impl Operation {
         Self::Set,
         Self::Get,
         Self::Sadd,
-        Self::SaddFew,
+        Self::SaddSmall,
         Self::Smembers,
         Self::Publish,
     ];
@@ -59,14 +59,14 @@ impl Operation {
             Self::Set => "set",
             Self::Get => "get",
             Self::Sadd => "sadd, a set of 4,096",
-            Self::SaddFew => "sadd, a set of 16",
+            Self::SaddSmall => "sadd, a set of 16",
             Self::Smembers => "smembers of 1,000",
             Self::Publish => "publish, one subscriber",
         }
     }
 
     /// Its name in the Node script.
-    fn word(self) -> &'static str {
+    fn script_name(self) -> &'static str {
         match self {
             Self::Hset => "hset",
             Self::Hget => "hget",
@@ -74,7 +74,7 @@ impl Operation {
             Self::Set => "set",
             Self::Get => "get",
             Self::Sadd => "sadd",
-            Self::SaddFew => "sadd-few",
+            Self::SaddSmall => "sadd-few",
             Self::Smembers => "smembers",
             Self::Publish => "publish",
         }
@@ -83,19 +83,25 @@ impl Operation {
 
 /// Whether the threads of a column share a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Keys {
-    Own,
-    One,
+enum KeySharing {
+    PerThread,
+    Shared,
 }
 
-const COLUMNS: [(usize, Keys); 5] = [(1, Keys::Own), (2, Keys::Own), (8, Keys::Own), (2, Keys::One), (8, Keys::One)];
+const COLUMNS: [(usize, KeySharing); 5] = [
+    (1, KeySharing::PerThread),
+    (2, KeySharing::PerThread),
+    (8, KeySharing::PerThread),
+    (2, KeySharing::Shared),
+    (8, KeySharing::Shared),
+];
 
 /// Prints the comparison.
 pub(crate) fn compare() {
     let colyseus = Colyseus::start();
-    let runs = colyseus.as_ref().map_or("not measured", |colyseus| colyseus.version.as_str());
+    let version = colyseus.as_ref().map_or("not measured", |colyseus| colyseus.version.as_str());
     println!("speed, million awaited operations per second, median of {ROUNDS} rounds; x: relative to LocalPresence");
-    println!("LocalPresence: {runs}");
+    println!("LocalPresence: {version}");
     if let Err(reason) = &colyseus {
         println!("  no LocalPresence to compare speed with: {reason}");
     }
@@ -103,16 +109,16 @@ pub(crate) fn compare() {
     println!("{:27}LocalPresence       1 thread      2 threads      8 threads      2 threads      8 threads", "");
     let colyseus = colyseus.ok().map(RefCell::new);
     for operation in Operation::ALL {
-        println!("  {}", line(operation, colyseus.as_ref()));
+        println!("  {}", measure_row(operation, colyseus.as_ref()));
     }
     println!();
 }
 
-fn line(operation: Operation, colyseus: Option<&RefCell<Colyseus>>) -> String {
-    let theirs = |colyseus: &'_ RefCell<Colyseus>, count| colyseus.borrow_mut().round(operation.word(), count);
+fn measure_row(operation: Operation, colyseus: Option<&RefCell<Colyseus>>) -> String {
+    let theirs = |colyseus: &'_ RefCell<Colyseus>, count| colyseus.borrow_mut().round(operation.script_name(), count);
     let mut theirs = colyseus.map(|colyseus| Series::new(1, move |count| theirs(colyseus, count)));
     let mut ours = COLUMNS.map(|(threads, keys)| {
-        let players = players(operation, threads, keys);
+        let players = workers(operation, threads, keys);
         Series::new(threads as u64, move |count| round(operation, &players, count))
     });
     for _ in 0..ROUNDS {
@@ -141,7 +147,7 @@ impl<'a> Series<'a> {
     /// Warms the contender up with longer and longer rounds, until one is long enough to be measured.
     fn new(threads: u64, mut round: impl FnMut(u64) -> Duration + 'a) -> Self {
         let mut count = 1024;
-        while round(count) < ROUND {
+        while round(count) < MIN_ROUND_TIME {
             count *= 2;
         }
         Self { threads, round: Box::new(round), count, rates: Vec::new() }
@@ -149,7 +155,7 @@ impl<'a> Series<'a> {
 
     fn measure(&mut self) {
         let elapsed = (self.round)(self.count);
-        self.rates.push(millions(self.threads * self.count, elapsed));
+        self.rates.push(millions_per_second(self.threads * self.count, elapsed));
     }
 
     fn rate(self) -> f64 {
@@ -158,7 +164,7 @@ impl<'a> Series<'a> {
 }
 
 /// The state of one benchmark thread.
-struct Player {
+struct Worker {
     presence: LocalPresence,
     /// The name of the hash, the set and the topic.
     room: String,
@@ -171,38 +177,38 @@ struct Player {
 }
 
 /// Creates a presence and one worker for each thread.
-fn players(operation: Operation, threads: usize, keys: Keys) -> Vec<Player> {
+fn workers(operation: Operation, threads: usize, keys: KeySharing) -> Vec<Worker> {
     let presence = LocalPresence::new();
-    let subscribe = |room: &str| Arc::new(Mutex::new(now(presence.subscribe(room)).expect("a subscription")));
-    let shared = (keys == Keys::One).then(|| subscribe("room-0"));
+    let subscribe = |room: &str| Arc::new(Mutex::new(expect_ready(presence.subscribe(room)).expect("a subscription")));
+    let shared = (keys == KeySharing::Shared).then(|| subscribe("room-0"));
     let make = |thread: usize| {
         let names: Vec<String> = (0..PLAYERS).map(|n| format!("player-{}", thread * PLAYERS + n)).collect();
         let (room, keys) = match keys {
-            Keys::Own => (format!("room-{thread}"), names.clone()),
-            Keys::One => ("room-0".to_owned(), vec!["player-0".to_owned()]),
+            KeySharing::PerThread => (format!("room-{thread}"), names.clone()),
+            KeySharing::Shared => ("room-0".to_owned(), vec!["player-0".to_owned()]),
         };
         let subscription = shared.clone().unwrap_or_else(|| subscribe(&room));
-        Player { presence: presence.clone(), room, keys, names, subscription }
+        Worker { presence: presence.clone(), room, keys, names, subscription }
     };
-    let players: Vec<Player> = (0..threads).map(make).collect();
-    for player in &players {
-        player.prepare(operation);
+    let workers: Vec<Worker> = (0..threads).map(make).collect();
+    for worker in &workers {
+        worker.prepare(operation);
     }
-    players
+    workers
 }
 
 /// Runs `count` operations on each thread; returns the time from the first's start to the last's end.
-fn round(operation: Operation, players: &[Player], count: u64) -> Duration {
-    let barrier = Barrier::new(players.len());
-    let work = |player: &Player| {
+fn round(operation: Operation, workers: &[Worker], count: u64) -> Duration {
+    let barrier = Barrier::new(workers.len());
+    let work = |worker: &Worker| {
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
         barrier.wait();
         let start = Instant::now();
-        runtime.block_on(player.play(operation, count));
+        runtime.block_on(worker.run(operation, count));
         (start, Instant::now())
     };
     let times: Vec<(Instant, Instant)> = std::thread::scope(|scope| {
-        let threads: Vec<_> = players.iter().map(|player| scope.spawn(|| work(player))).collect();
+        let threads: Vec<_> = workers.iter().map(|worker| scope.spawn(|| work(worker))).collect();
         threads.into_iter().map(|thread| thread.join().expect("a round")).collect()
     });
     let start = times.iter().map(|(start, _)| *start).min();
@@ -210,53 +216,55 @@ fn round(operation: Operation, players: &[Player], count: u64) -> Duration {
     end.zip(start).map_or(Duration::ZERO, |(end, start)| end - start)
 }
 
-impl Player {
+impl Worker {
     fn prepare(&self, operation: Operation) {
         match operation {
             Operation::Hget => {
                 for name in &self.names {
-                    now(self.presence.hset(&self.room, name, "lobby")).expect("a write");
+                    expect_ready(self.presence.hset(&self.room, name, "lobby")).expect("a write");
                 }
             }
             Operation::Get => {
                 for key in &self.keys {
-                    now(self.presence.set(key, "lobby")).expect("a write");
+                    expect_ready(self.presence.set(key, "lobby")).expect("a write");
                 }
             }
             Operation::Smembers => {
                 // On one key the threads list the same thousand.
-                let members: Vec<String> = (0..LISTED).map(|n| format!("player-{n}")).collect();
-                now(self.presence.sadd(&self.room, members)).expect("a write");
+                let members: Vec<String> = (0..LISTED_MEMBERS).map(|n| format!("player-{n}")).collect();
+                expect_ready(self.presence.sadd(&self.room, members)).expect("a write");
             }
             Operation::Hset
             | Operation::Incr
             | Operation::Set
             | Operation::Sadd
-            | Operation::SaddFew
+            | Operation::SaddSmall
             | Operation::Publish => {}
         }
     }
 
-    async fn play(&self, operation: Operation, count: u64) {
+    async fn run(&self, operation: Operation, count: u64) {
         let Self { presence, room, .. } = self;
         let key = |n: usize| self.keys[n & (self.keys.len() - 1)].as_str();
         let name = |n: usize| self.names[n & (PLAYERS - 1)].as_str();
-        let few = |n: usize| self.names[n & (FEW - 1)].as_str();
+        let few = |n: usize| self.names[n & (SMALL_SET_MEMBERS - 1)].as_str();
         let count = count as usize;
         match operation {
-            Operation::Hset => each(count, async |n| presence.hset(room, name(n), "lobby").await).await,
-            Operation::Hget => each(count, async |n| presence.hget(room, name(n)).await).await,
-            Operation::Incr => each(count, async |n| presence.incr(key(n)).await).await,
-            Operation::Set => each(count, async |n| presence.set(key(n), "lobby").await).await,
-            Operation::Get => each(count, async |n| presence.get(key(n)).await).await,
-            Operation::Sadd => each(count, async |n| presence.sadd(room, name(n)).await).await,
-            Operation::SaddFew => each(count, async |n| presence.sadd(room, few(n)).await).await,
+            Operation::Hset => repeat(count, async |n| presence.hset(room, name(n), "lobby").await).await,
+            Operation::Hget => repeat(count, async |n| presence.hget(room, name(n)).await).await,
+            Operation::Incr => repeat(count, async |n| presence.incr(key(n)).await).await,
+            Operation::Set => repeat(count, async |n| presence.set(key(n), "lobby").await).await,
+            Operation::Get => repeat(count, async |n| presence.get(key(n)).await).await,
+            Operation::Sadd => repeat(count, async |n| presence.sadd(room, name(n)).await).await,
+            Operation::SaddSmall => repeat(count, async |n| presence.sadd(room, few(n)).await).await,
             Operation::Smembers => {
-                each(count, async |_| presence.smembers(room).await.map(|members| assert_eq!(members.len(), LISTED)))
-                    .await;
+                repeat(count, async |_| {
+                    presence.smembers(room).await.map(|members| assert_eq!(members.len(), LISTED_MEMBERS))
+                })
+                .await;
             }
             Operation::Publish => {
-                each(count, async |_| {
+                repeat(count, async |_| {
                     presence.publish(room, "hello all").await?;
                     let next = std::future::poll_fn(|context| self.subscription.lock().poll_next_unpin(context));
                     Ok(next.await)
@@ -268,7 +276,7 @@ impl Player {
 }
 
 /// Awaits `count` calls, one after the other.
-async fn each<T>(count: usize, call: impl AsyncFn(usize) -> Result<T, headcount::Error>) {
+async fn repeat<T>(count: usize, call: impl AsyncFn(usize) -> Result<T, headcount::Error>) {
     for n in 0..count {
         black_box(call(n).await.expect("a reply"));
     }

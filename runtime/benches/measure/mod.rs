@@ -14,12 +14,12 @@ pub(crate) const ROUNDS: usize = 7;
 pub(crate) const MILLION: u64 = 1_000_000;
 
 /// Runs a future that never waits.
-pub(crate) fn now<T>(future: impl Future<Output = T>) -> T {
+pub(crate) fn expect_ready<T>(future: impl Future<Output = T>) -> T {
     future.now_or_never().expect("a command that needs no peer completes immediately")
 }
 
 /// Millions a second.
-pub(crate) fn millions(operations: u64, elapsed: Duration) -> f64 {
+pub(crate) fn millions_per_second(operations: u64, elapsed: Duration) -> f64 {
     operations as f64 / elapsed.as_secs_f64() / 1e6
 }
 
@@ -30,13 +30,13 @@ pub(crate) fn median(mut rates: Vec<f64>) -> f64 {
 }
 
 /// The resident memory of this process, in bytes.
-pub(crate) fn resident() -> u64 {
+pub(crate) fn resident_bytes() -> u64 {
     let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
     statm.split(' ').nth(1).and_then(|pages| pages.parse::<u64>().ok()).unwrap_or(0) * 4096
 }
 
 /// Runs this executable again with `flag` and returns its output, which isolates a measurement in its own process.
-pub(crate) fn alone(flag: &str) -> String {
+pub(crate) fn run_in_subprocess(flag: &str) -> String {
     let output = std::env::current_exe().and_then(|exe| std::process::Command::new(exe).arg(flag).output());
     let output = output.expect("this executable can be run again");
     assert!(output.status.success(), "{flag}: {}", String::from_utf8_lossy(&output.stderr));

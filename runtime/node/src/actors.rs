@@ -10,27 +10,27 @@ use serde_json::json;
 use serde_json::value::RawValue;
 use tokio::sync::oneshot;
 
-use crate::data::{Failure, Piece, failure, within};
-use crate::mail::{Address, Mail, News};
+use crate::data::{CodedError, ReturnValue, command_error, timeout_from_millis};
 use crate::nodes;
-use crate::streams::keep_on;
-use crate::table::{Table, empty};
+use crate::queue::{CallId, EventQueue, QueuedEvent};
+use crate::streams::spawn_stream_on;
+use crate::table::{Table, clear};
 
 type Json = Box<RawValue>;
 
 thread_local! {
     /// Senders that end each seat's task. The value says whether the seat stays reserved for its player.
-    static SEATS: Table<HashMap<Address, oneshot::Sender<bool>>> = Table::default();
+    static SEATS: Table<HashMap<CallId, oneshot::Sender<bool>>> = Table::default();
 }
 
 /// A placeholder type for an actor of any kind. It is never hosted.
-struct Foreign;
+struct AnyActor;
 
-impl actix::Actor for Foreign {
+impl actix::Actor for AnyActor {
     type Context = actix::Context<Self>;
 }
 
-impl Hosted for Foreign {
+impl Hosted for AnyActor {
     type Saved = ();
     type Event = Json;
 
@@ -52,81 +52,86 @@ pub struct Kind {
 }
 
 impl Kind {
-    fn actors(&self) -> Result<Actors<Foreign>, Failure> {
-        let actors = nodes::open(self.node)?.0.actors(&self.name);
-        Ok(self.milliseconds.map(|milliseconds| actors.timeout(within(milliseconds))).unwrap_or(actors))
+    fn actors(&self) -> Result<Actors<AnyActor>, CodedError> {
+        let actors = nodes::lookup(self.node)?.0.actors(&self.name);
+        Ok(self.milliseconds.map(|milliseconds| actors.timeout(timeout_from_millis(milliseconds))).unwrap_or(actors))
     }
 
     /// Runs a call as a stream, so that JavaScript can cancel it.
-    fn run<F>(&self, stream: Address, work: impl FnOnce(Actors<Foreign>, Caller) -> F) -> Result<(), Failure>
+    fn spawn_call<F>(
+        &self,
+        stream: CallId,
+        work: impl FnOnce(Actors<AnyActor>, Responder) -> F,
+    ) -> Result<(), CodedError>
     where
         F: Future<Output = Result<(), ActorError>> + Send + 'static,
     {
-        let (node, mail) = nodes::open(self.node)?;
-        let work = work(self.actors()?, Caller { mail: Arc::clone(&mail), stream });
-        keep_on(stream, &mail, node.runtime(), async { work.await.map_err(failed) });
+        let (node, queue) = nodes::lookup(self.node)?;
+        let work = work(self.actors()?, Responder { queue: Arc::clone(&queue), stream });
+        spawn_stream_on(stream, &queue, node.runtime(), async { work.await.map_err(actor_error) });
         Ok(())
     }
 }
 
-struct Caller {
-    mail: Arc<Mail>,
-    stream: Address,
+struct Responder {
+    queue: Arc<EventQueue>,
+    stream: CallId,
 }
 
-impl Caller {
-    fn answer(&self, text: impl ToString) {
-        self.mail.put(self.stream, News::Answer(Piece::Text(text.to_string())));
+impl Responder {
+    fn reply(&self, text: impl ToString) {
+        self.queue.push(self.stream, QueuedEvent::Reply(ReturnValue::Text(text.to_string())));
     }
 
     /// Forwards updates. An item is an event, null for a gap, or a list with a failure's code and message.
-    async fn pass_on(&self, mut updates: impl Stream<Item = Update<Json>> + Unpin) {
-        let failure = |code: &str, text| Piece::List(vec![Piece::Text(code.to_owned()), Piece::Text(text)]);
+    async fn forward(&self, mut updates: impl Stream<Item = Update<Json>> + Unpin) {
+        let error_item =
+            |code: &str, text| ReturnValue::List(vec![ReturnValue::Text(code.to_owned()), ReturnValue::Text(text)]);
         while let Some(update) = updates.next().await {
             let item = match update {
-                Update::Event(json) => Piece::Text(json.to_string()),
-                Update::Gap => Piece::Nothing,
-                Update::Failed(reason) => failure("FAILED", format!("the actor failed because {reason}")),
-                Update::Closed => failure("CLOSED", nodes::LEFT.to_owned()),
+                Update::Event(json) => ReturnValue::Text(json.to_string()),
+                Update::Gap => ReturnValue::Null,
+                Update::Failed(reason) => error_item("FAILED", format!("the actor failed because {reason}")),
+                Update::Closed => error_item("CLOSED", nodes::LEFT_MESSAGE.to_owned()),
             };
-            self.mail.room().await;
-            self.mail.put(self.stream, News::Item(item));
+            self.queue.wait_for_capacity().await;
+            self.queue.push(self.stream, QueuedEvent::Item(item));
         }
     }
 }
 
 #[napi]
-pub fn create_actor(kind: Kind, id: String, stream: Address) -> Result<(), Failure> {
-    kind.run(stream, async |actors, caller| actors.create(id).await.map(|actor| caller.answer(actor.id())))
+pub fn create_actor(kind: Kind, id: String, stream: CallId) -> Result<(), CodedError> {
+    kind.spawn_call(stream, async |actors, responder| actors.create(id).await.map(|actor| responder.reply(actor.id())))
 }
 
 #[napi]
-pub fn ask_actor(kind: Kind, id: String, name: String, message: String, stream: Address) -> Result<(), Failure> {
-    let message = checked(message)?;
-    kind.run(stream, async move |actors, caller| {
-        actors.get(id).ask_by_name::<Json>(&name, &message).await.map(|reply| caller.answer(reply))
+pub fn ask_actor(kind: Kind, id: String, name: String, message: String, stream: CallId) -> Result<(), CodedError> {
+    let message = parse_json(message)?;
+    kind.spawn_call(stream, async move |actors, responder| {
+        actors.get(id).ask_by_name::<Json>(&name, &message).await.map(|reply| responder.reply(reply))
     })
 }
 
 #[napi]
-pub fn tell_actor(kind: Kind, id: String, name: String, message: String) -> Result<(), Failure> {
-    kind.actors()?.get(id).tell_by_name(&name, &checked(message)?).map_err(failed)
+pub fn tell_actor(kind: Kind, id: String, name: String, message: String) -> Result<(), CodedError> {
+    kind.actors()?.get(id).tell_by_name(&name, &parse_json(message)?).map_err(actor_error)
 }
 
 /// The matches of a pool, as JSON.
 #[napi]
-pub fn list_matches(kind: Kind, pool: String) -> Result<String, Failure> {
+pub fn list_matches(kind: Kind, pool: String) -> Result<String, CodedError> {
     let matches = kind.actors()?.list(pool).into_iter();
     let matches = matches.map(|listed| json!({ "id": listed.id, "node": listed.node.whole(), "free": listed.free }));
     Ok(matches.collect::<serde_json::Value>().to_string())
 }
 
 #[napi]
-pub fn follow_actor(kind: Kind, id: String, stream: Address) -> Result<(), Failure> {
-    kind.run(stream, async move |actors, caller| {
+pub fn follow_actor(kind: Kind, id: String, stream: CallId) -> Result<(), CodedError> {
+    kind.spawn_call(stream, async move |actors, responder| {
         let updates = actors.get(&id).follow().await?;
-        caller.answer(id);
-        caller.pass_on(updates).await;
+        responder.reply(id);
+        responder.forward(updates).await;
         Ok(())
     })
 }
@@ -134,17 +139,23 @@ pub fn follow_actor(kind: Kind, id: String, stream: Address) -> Result<(), Failu
 /// Seats a player in the actor `name` or, if `seats` is given, in a match of the pool `name`. The result is the actor's
 /// id.
 #[napi]
-pub fn take_seat(kind: Kind, name: String, seats: Option<u32>, player: String, stream: Address) -> Result<(), Failure> {
+pub fn take_seat(
+    kind: Kind,
+    name: String,
+    seats: Option<u32>,
+    player: String,
+    stream: CallId,
+) -> Result<(), CodedError> {
     let (leave, left) = oneshot::channel();
     SEATS.with_borrow_mut(|seats| seats.insert(stream, leave));
-    kind.run(stream, async move |actors, caller| {
+    kind.spawn_call(stream, async move |actors, responder| {
         let mut seat = match seats {
             Some(seats) => actors.pool(name, seats as usize).join(player).await?,
             None => actors.join(name, player).await?,
         };
-        caller.answer(seat.id());
+        responder.reply(seat.id());
         tokio::select! {
-            () = caller.pass_on(&mut seat) => {}
+            () = responder.forward(&mut seat) => {}
             holds = left => if holds != Ok(false) { seat.hold() }
         }
         Ok(())
@@ -152,7 +163,7 @@ pub fn take_seat(kind: Kind, name: String, seats: Option<u32>, player: String, s
 }
 
 #[napi]
-pub fn leave_seat(stream: Address, holds: bool) {
+pub fn leave_seat(stream: CallId, holds: bool) {
     let _ = SEATS.with_borrow_mut(|seats| seats.remove(&stream)).map(|leave| leave.send(holds));
 }
 
@@ -165,36 +176,36 @@ pub fn queue_party(
     widening: Vec<u32>,
     party: Vec<String>,
     rating: i32,
-    stream: Address,
-) -> Result<(), Failure> {
-    kind.run(stream, async move |actors, caller| {
+    stream: CallId,
+) -> Result<(), CodedError> {
+    kind.spawn_call(stream, async move |actors, responder| {
         let mut pool = actors.pool(pool, seats as usize);
         if let [at_first, each_second] = widening[..] {
             pool = pool.widening(at_first, each_second);
         }
-        pool.queue(party, rating).await.map(|found| caller.answer(json!(found)))
+        pool.queue(party, rating).await.map(|found| responder.reply(json!(found)))
     })
 }
 
 /// Drops all seats when this JavaScript thread exits.
-pub(crate) fn end_all() {
-    empty(&SEATS);
+pub(crate) fn drop_all() {
+    clear(&SEATS);
 }
 
-fn checked(json: String) -> Result<Json, Failure> {
+fn parse_json(json: String) -> Result<Json, CodedError> {
     RawValue::from_string(json)
-        .map_err(|error| Failure::new("ERR".to_owned(), format!("the message is not valid JSON: {error}")))
+        .map_err(|error| CodedError::new("ERR".to_owned(), format!("the message is not valid JSON: {error}")))
 }
 
-fn failed(error: ActorError) -> Failure {
+fn actor_error(error: ActorError) -> CodedError {
     let code = match &error {
         ActorError::NoSuchActor { .. } => "NOACTOR",
         ActorError::NotReached { .. } => "NOTSENT",
         ActorError::Unknown { .. } => "UNKNOWN",
         ActorError::NoSeat { .. } => "NOSEAT",
         ActorError::Replaced => "REPLACED",
-        ActorError::Node(error) => return failure(error),
+        ActorError::Node(error) => return command_error(error),
         _ => "ERR",
     };
-    Failure::new(code.to_owned(), error.to_string())
+    CodedError::new(code.to_owned(), error.to_string())
 }

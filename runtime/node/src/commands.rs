@@ -11,147 +11,168 @@ use napi::Env;
 use napi::bindgen_prelude::Object;
 use napi_derive::napi;
 
-use crate::data::{Data, Failure, Piece, failure};
-use crate::handles::{Handle, with};
-use crate::mail::{Address, News};
-use crate::plain::{Plain, function};
+use crate::data::{CodedError, Data, ReturnValue, command_error};
+use crate::fast_path::{FastPath, create_function};
+use crate::handles::{Handle, with_handle};
+use crate::queue::{CallId, QueuedEvent};
 
 /// Runs a command. An immediate result is returned; otherwise the result is delivered to `call`.
 #[napi]
-pub fn run(number: u32, words: Vec<Data>, call: Address) -> Result<Piece, Failure> {
-    execute(number, words, call, piece)
+pub fn run(handle_id: u32, args: Vec<Data>, call: CallId) -> Result<ReturnValue, CodedError> {
+    execute(handle_id, args, call, reply_to_value)
 }
 
 /// Runs an increment command. The result is a string, because a JavaScript number cannot hold every 64-bit integer.
 #[napi]
-pub fn count(number: u32, words: Vec<Data>, call: Address) -> Result<Piece, Failure> {
-    execute(number, words, call, |reply, is_raw| match reply {
-        Reply::Integer(sum) => Piece::Text(sum.to_string()),
-        other => piece(other, is_raw),
+pub fn count(handle_id: u32, args: Vec<Data>, call: CallId) -> Result<ReturnValue, CodedError> {
+    execute(handle_id, args, call, |reply, is_raw| match reply {
+        Reply::Integer(sum) => ReturnValue::Text(sum.to_string()),
+        other => reply_to_value(other, is_raw),
     })
 }
 
 fn execute(
-    number: u32,
-    words: Vec<Data>,
-    call: Address,
-    told: impl FnOnce(&Reply, bool) -> Piece + Send + 'static,
-) -> Result<Piece, Failure> {
-    let words: Vec<Bytes> = words.into_iter().map(Bytes::from).collect();
-    let command = Command::parse(&words).map_err(|error| failure(&error))?;
-    with(number, |handle| {
+    handle_id: u32,
+    args: Vec<Data>,
+    call: CallId,
+    convert: impl FnOnce(&Reply, bool) -> ReturnValue + Send + 'static,
+) -> Result<ReturnValue, CodedError> {
+    let args: Vec<Bytes> = args.into_iter().map(Bytes::from).collect();
+    let command = Command::parse(&args).map_err(|error| command_error(&error))?;
+    with_handle(handle_id, |handle| {
         let (presence, is_raw) = (handle.presence.clone(), handle.is_raw);
-        let answer = async move { command.execute(&presence).await.map(|reply| told(&reply, is_raw)) };
-        now_or_later(handle, call, answer)
+        let result = async move { command.execute(&presence).await.map(|reply| convert(&reply, is_raw)) };
+        return_or_queue(handle, call, result)
     })
 }
 
 /// Sets a key to `new` if it holds `expected`, where null means no value. The result is 1 if it did, otherwise 0.
 #[napi]
 pub fn compare_and_set(
-    number: u32,
+    handle_id: u32,
     key: Data,
     expected: Option<Data>,
     new: Option<Data>,
-    call: Address,
-) -> Result<Piece, Failure> {
+    call: CallId,
+) -> Result<ReturnValue, CodedError> {
     let key = Bytes::from(key);
     let [expected, new] = [expected, new].map(|value| value.map(Bytes::from));
-    with(number, |handle| {
+    with_handle(handle_id, |handle| {
         let presence = handle.presence.clone();
-        let answer = async move { presence.compare_and_set(key, expected.as_deref(), new.as_deref()).await };
-        now_or_later(handle, call, answer.map(|answer| answer.map(|done| Piece::Number(f64::from(u8::from(done))))))
+        let result = async move { presence.compare_and_set(key, expected.as_deref(), new.as_deref()).await };
+        return_or_queue(
+            handle,
+            call,
+            result.map(|result| result.map(|done| ReturnValue::Number(f64::from(u8::from(done))))),
+        )
     })
 }
 
 /// Returns the result if it is immediately available. Otherwise delivers it to `call`.
-fn now_or_later(
+fn return_or_queue(
     handle: &Handle,
-    call: Address,
-    answer: impl Future<Output = Result<Piece, Error>> + Send + 'static,
-) -> Result<Piece, Failure> {
+    call: CallId,
+    result: impl Future<Output = Result<ReturnValue, Error>> + Send + 'static,
+) -> Result<ReturnValue, CodedError> {
     // A command that has to wait needs the runtime for its timers.
-    let _runtime = handle.thread.enter();
-    let mut answer = answer.boxed();
-    if let Some(answer) = (&mut answer).now_or_never() {
-        return match answer.map_err(|error| error_event(&error)) {
+    let _runtime = handle.runtime.enter();
+    let mut result = result.boxed();
+    if let Some(result) = (&mut result).now_or_never() {
+        return match result.map_err(|error| error_event(&error)) {
             Ok(value) => Ok(value),
-            Err(News::Failure(error)) => Err(error),
+            Err(QueuedEvent::Failure(error)) => Err(error),
             // A thrown error has only a code and a message, so one with an outcome goes through the queue.
             Err(event) => {
-                handle.mail.put(call, event);
-                Ok(Piece::Later)
+                handle.queue.push(call, event);
+                Ok(ReturnValue::Undefined)
             }
         };
     }
-    let mail = Arc::clone(&handle.mail);
-    handle.thread.spawn(async move {
-        let event = answer.await.map_or_else(|error| error_event(&error), News::Answer);
-        mail.put(call, event);
+    let queue = Arc::clone(&handle.queue);
+    handle.runtime.spawn(async move {
+        let event = result.await.map_or_else(|error| error_event(&error), QueuedEvent::Reply);
+        queue.push(call, event);
     });
-    Ok(Piece::Later)
+    Ok(ReturnValue::Undefined)
 }
 
 /// The event for a failed command. Errors after which it has or may have taken effect share the code `ERR` with many
 /// others, so they also carry an outcome.
-fn error_event(error: &Error) -> News {
+fn error_event(error: &Error) -> QueuedEvent {
     match error {
-        Error::NotConfirmed { .. } => News::FailureWithOutcome(failure(error), "unconfirmed"),
-        Error::OutcomeUnknown => News::FailureWithOutcome(failure(error), "unknown"),
-        _ => News::Failure(failure(error)),
+        Error::NotConfirmed { .. } => QueuedEvent::FailureWithOutcome(command_error(error), "unconfirmed"),
+        Error::OutcomeUnknown => QueuedEvent::FailureWithOutcome(command_error(error), "unknown"),
+        _ => QueuedEvent::Failure(command_error(error)),
     }
 }
 
-fn piece(reply: &Reply, is_raw: bool) -> Piece {
-    let stored = |bytes: &[u8]| Piece::stored(bytes, is_raw);
+fn reply_to_value(reply: &Reply, is_raw: bool) -> ReturnValue {
+    let stored = |bytes: &[u8]| ReturnValue::from_bytes(bytes, is_raw);
     match reply {
-        Reply::Ok => Piece::Text("OK".to_owned()),
-        Reply::Integer(number) => Piece::Number(*number as f64),
+        Reply::Ok => ReturnValue::Text("OK".to_owned()),
+        Reply::Integer(number) => ReturnValue::Number(*number as f64),
         Reply::Bulk(bytes) => stored(bytes),
-        Reply::Nil => Piece::Nothing,
-        Reply::Array(values) => Piece::List(values.iter().map(|value| stored(value)).collect()),
+        Reply::Nil => ReturnValue::Null,
+        Reply::Array(values) => ReturnValue::List(values.iter().map(|value| stored(value)).collect()),
         Reply::Map(pairs) => {
-            Piece::List(pairs.iter().flat_map(|(field, value)| [stored(field), stored(value)]).collect())
+            ReturnValue::List(pairs.iter().flat_map(|(field, value)| [stored(field), stored(value)]).collect())
         }
     }
 }
 
 /// Returns the result of a command that never waits.
 #[inline]
-fn now<R>(answer: impl Future<Output = Result<R, Error>>) -> Result<R, Failure> {
-    let answer = answer.now_or_never().unwrap_or(Err(Error::Closed));
-    answer.map_err(|error| failure(&error))
+fn expect_ready<R>(result: impl Future<Output = Result<R, Error>>) -> Result<R, CodedError> {
+    let result = result.now_or_never().unwrap_or(Err(Error::Closed));
+    result.map_err(|error| command_error(&error))
 }
 
-fn text(value: Option<Bytes>) -> Piece {
-    value.map_or(Piece::Nothing, |value| Piece::stored(&value, false))
+fn text_value(value: Option<Bytes>) -> ReturnValue {
+    value.map_or(ReturnValue::Null, |value| ReturnValue::from_bytes(&value, false))
 }
 
-fn number(count: usize) -> Piece {
-    Piece::Number(count as f64)
+fn count_value(count: usize) -> ReturnValue {
+    ReturnValue::Number(count as f64)
 }
 
-fn sum(sum: i64) -> Piece {
-    Piece::Number(sum as f64)
+fn integer_value(sum: i64) -> ReturnValue {
+    ReturnValue::Number(sum as f64)
 }
 
 /// The fast paths. Only the last two support handles that may wait; their last argument is the result's address.
-static COMMONEST: [(&str, Plain); 10] = [
-    ("get", |of, with| with.lend(|[key]| now(of.presence.get(key))).map(text)),
-    ("set", |of, with| with.lend(|[key, value]| now(of.presence.set(key, value))).map(|()| Piece::Later)),
-    ("incrby", |of, with| with.lend(|[key]| now(of.presence.incrby(key, with.whole(2)?))).map(sum)),
-    ("hget", |of, with| with.lend(|[key, field]| now(of.presence.hget(key, field))).map(text)),
-    ("hset", |of, with| with.lend(|[key, field, to]| now(of.presence.hset(key, field, to))).map(Piece::Truth)),
-    ("sadd", |of, with| with.lend(|[key, member]| now(of.presence.sadd(key, member))).map(number)),
-    ("sismember", |of, with| with.lend(|[key, it]| now(of.presence.sismember(key, it))).map(Piece::Truth)),
-    ("publish", |of, with| with.lend(|[topic, message]| now(of.presence.publish(topic, message))).map(number)),
-    ("countKey", |of, with| {
-        let (presence, key, by) = (of.presence.clone(), with.data(1)?, with.whole(2)?);
-        now_or_later(of, with.whole(3)?, async move { presence.incrby(&*key, by).await.map(sum) })
+static FAST_PATHS: [(&str, FastPath); 10] = [
+    ("get", |handle, args| args.with_bytes(|[key]| expect_ready(handle.presence.get(key))).map(text_value)),
+    ("set", |handle, args| {
+        args.with_bytes(|[key, value]| expect_ready(handle.presence.set(key, value))).map(|()| ReturnValue::Undefined)
     }),
-    ("countField", |of, with| {
-        let (presence, key, field, by) = (of.presence.clone(), with.data(1)?, with.data(2)?, with.whole(3)?);
-        now_or_later(of, with.whole(4)?, async move { presence.hincrby(&*key, &*field, by).await.map(sum) })
+    ("incrby", |handle, args| {
+        args.with_bytes(|[key]| expect_ready(handle.presence.incrby(key, args.integer(2)?))).map(integer_value)
+    }),
+    ("hget", |handle, args| {
+        args.with_bytes(|[key, field]| expect_ready(handle.presence.hget(key, field))).map(text_value)
+    }),
+    ("hset", |handle, args| {
+        args.with_bytes(|[key, field, value]| expect_ready(handle.presence.hset(key, field, value)))
+            .map(ReturnValue::Bool)
+    }),
+    ("sadd", |handle, args| {
+        args.with_bytes(|[key, member]| expect_ready(handle.presence.sadd(key, member))).map(count_value)
+    }),
+    ("sismember", |handle, args| {
+        args.with_bytes(|[key, member]| expect_ready(handle.presence.sismember(key, member))).map(ReturnValue::Bool)
+    }),
+    ("publish", |handle, args| {
+        args.with_bytes(|[topic, message]| expect_ready(handle.presence.publish(topic, message))).map(count_value)
+    }),
+    ("countKey", |handle, args| {
+        let (presence, key, by) = (handle.presence.clone(), args.data(1)?, args.integer(2)?);
+        return_or_queue(handle, args.integer(3)?, async move { presence.incrby(&*key, by).await.map(integer_value) })
+    }),
+    ("countField", |handle, args| {
+        let (presence, key, field, by) = (handle.presence.clone(), args.data(1)?, args.data(2)?, args.integer(3)?);
+        return_or_queue(handle, args.integer(4)?, async move {
+            presence.hincrby(&*key, &*field, by).await.map(integer_value)
+        })
     }),
 ];
 
@@ -159,8 +180,8 @@ static COMMONEST: [(&str, Plain); 10] = [
 #[napi]
 pub fn commonest(env: &Env) -> napi::Result<Object<'_>> {
     let mut functions = Object::new(env)?;
-    for (name, plain) in &COMMONEST {
-        functions.set(name, function(env, plain)?)?;
+    for (name, fast_path) in &FAST_PATHS {
+        functions.set(name, create_function(env, fast_path)?)?;
     }
     Ok(functions)
 }

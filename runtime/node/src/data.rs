@@ -9,14 +9,14 @@ use napi::bindgen_prelude::{Buffer, FromNapiValue, Null, ToNapiValue, TypeName, 
 use napi::{Status, ValueType, sys};
 
 /// The size of the inline string buffer, in bytes. Most keys and values fit, and so need no allocation.
-pub(crate) const SHORT: usize = 128;
+pub(crate) const INLINE_BYTES: usize = 128;
 
 /// A JavaScript string, number or byte array, converted to the bytes that are stored.
-pub(crate) struct Data(Held);
+pub(crate) struct Data(Storage);
 
-enum Held {
-    Short([u8; SHORT], usize),
-    Long(Vec<u8>),
+enum Storage {
+    Inline([u8; INLINE_BYTES], usize),
+    Heap(Vec<u8>),
 }
 
 impl Deref for Data {
@@ -24,8 +24,8 @@ impl Deref for Data {
 
     fn deref(&self) -> &[u8] {
         match &self.0 {
-            Held::Short(bytes, length) => &bytes[..*length],
-            Held::Long(bytes) => bytes,
+            Storage::Inline(bytes, length) => &bytes[..*length],
+            Storage::Heap(bytes) => bytes,
         }
     }
 }
@@ -33,8 +33,8 @@ impl Deref for Data {
 impl From<Data> for Bytes {
     fn from(data: Data) -> Self {
         match data.0 {
-            Held::Short(bytes, length) => Self::copy_from_slice(&bytes[..length]),
-            Held::Long(bytes) => bytes.into(),
+            Storage::Inline(bytes, length) => Self::copy_from_slice(&bytes[..length]),
+            Storage::Heap(bytes) => bytes.into(),
         }
     }
 }
@@ -54,31 +54,36 @@ impl ValidateNapiValue for Data {}
 impl FromNapiValue for Data {
     #[inline]
     unsafe fn from_napi_value(env: sys::napi_env, value: sys::napi_value) -> napi::Result<Self> {
-        let mut short = [0; SHORT];
+        let mut buffer = [0; INLINE_BYTES];
         // SAFETY: Node passes a valid `env` and `value`.
-        if let Some(length) = unsafe { read_short(env, value, &mut short) } {
-            return Ok(Self(Held::Short(short, length)));
+        if let Some(length) = unsafe { read_inline(env, value, &mut buffer) } {
+            return Ok(Self(Storage::Inline(buffer, length)));
         }
         // SAFETY: as above.
-        unsafe { Self::other(env, value) }
+        unsafe { Self::convert_slow(env, value) }
     }
 }
 
-/// Copies a short string into `short` and returns its length. Returns `None` for a longer string or another type. `env`
+/// Copies a short string into `short` and returns its length. Returns `Disconnected` for a longer string or another type. `env`
 /// and `value` must belong to a call that has not returned.
 #[inline]
-pub(crate) unsafe fn read_short(env: sys::napi_env, value: sys::napi_value, short: &mut [u8; SHORT]) -> Option<usize> {
+pub(crate) unsafe fn read_inline(
+    env: sys::napi_env,
+    value: sys::napi_value,
+    buffer: &mut [u8; INLINE_BYTES],
+) -> Option<usize> {
     let mut length = 0;
     // SAFETY: Node writes at most `SHORT` bytes, including the terminating zero.
-    let status =
-        unsafe { sys::napi_get_value_string_utf8(env, value, short.as_mut_ptr().cast(), SHORT, &raw mut length) };
+    let status = unsafe {
+        sys::napi_get_value_string_utf8(env, value, buffer.as_mut_ptr().cast(), INLINE_BYTES, &raw mut length)
+    };
     // Node truncates at a character boundary, so a truncated string may leave up to three bytes unused.
-    (status == sys::Status::napi_ok && length < SHORT - 4).then_some(length)
+    (status == sys::Status::napi_ok && length < INLINE_BYTES - 4).then_some(length)
 }
 
 impl Data {
     #[cold]
-    unsafe fn other(env: sys::napi_env, value: sys::napi_value) -> napi::Result<Self> {
+    unsafe fn convert_slow(env: sys::napi_env, value: sys::napi_value) -> napi::Result<Self> {
         let mut kind = 0;
         // SAFETY: Node passes a valid `env` and `value`, and each conversion checks the type again.
         unsafe {
@@ -92,59 +97,59 @@ impl Data {
                 }
                 kind => match Uint8Array::from_napi_value(env, value) {
                     Ok(bytes) => bytes.to_vec(),
-                    Err(_) => return Err(no_data(kind)),
+                    Err(_) => return Err(invalid_type_error(kind)),
                 },
             };
-            Ok(Self(Held::Long(bytes)))
+            Ok(Self(Storage::Heap(bytes)))
         }
     }
 }
 
-fn no_data(kind: ValueType) -> napi::Error {
+fn invalid_type_error(kind: ValueType) -> napi::Error {
     let given = format!("{kind:?}").to_lowercase();
-    let words = format!(
+    let message = format!(
         "a key or value must be a string, a number or a Uint8Array, but got {given}; use JSON.stringify to store other \
          values"
     );
-    napi::Error::new(Status::InvalidArg, words)
+    napi::Error::new(Status::InvalidArg, message)
 }
 
 /// A value returned to JavaScript.
 #[derive(Debug, Clone)]
-pub(crate) enum Piece {
-    Nothing,
+pub(crate) enum ReturnValue {
+    Null,
     /// `undefined`: the result is delivered later, or there is none.
-    Later,
-    Truth(bool),
+    Undefined,
+    Bool(bool),
     Number(f64),
     Text(String),
-    Raw(Bytes),
-    List(Vec<Piece>),
+    Buffer(Bytes),
+    List(Vec<ReturnValue>),
 }
 
-impl Piece {
+impl ReturnValue {
     /// Converts stored bytes to a buffer if `is_raw`, otherwise lossily to a string.
-    pub(crate) fn stored(bytes: &[u8], is_raw: bool) -> Self {
+    pub(crate) fn from_bytes(bytes: &[u8], is_raw: bool) -> Self {
         if is_raw {
-            Self::Raw(Bytes::copy_from_slice(bytes))
+            Self::Buffer(Bytes::copy_from_slice(bytes))
         } else {
             Self::Text(String::from_utf8_lossy(bytes).into_owned())
         }
     }
 
     /// The approximate size in memory.
-    pub(crate) fn bytes(&self) -> usize {
+    pub(crate) fn memory_size(&self) -> usize {
         size_of::<Self>()
             + match self {
-                Self::Nothing | Self::Later | Self::Truth(_) | Self::Number(_) => 0,
+                Self::Null | Self::Undefined | Self::Bool(_) | Self::Number(_) => 0,
                 Self::Text(text) => text.len(),
-                Self::Raw(bytes) => bytes.len(),
-                Self::List(pieces) => pieces.iter().map(Self::bytes).sum(),
+                Self::Buffer(bytes) => bytes.len(),
+                Self::List(values) => values.iter().map(Self::memory_size).sum(),
             }
     }
 }
 
-impl TypeName for Piece {
+impl TypeName for ReturnValue {
     fn type_name() -> &'static str {
         "unknown"
     }
@@ -154,42 +159,42 @@ impl TypeName for Piece {
     }
 }
 
-impl ToNapiValue for Piece {
-    unsafe fn to_napi_value(env: sys::napi_env, piece: Self) -> napi::Result<sys::napi_value> {
+impl ToNapiValue for ReturnValue {
+    unsafe fn to_napi_value(env: sys::napi_env, value: Self) -> napi::Result<sys::napi_value> {
         // SAFETY: `env` is the caller's.
         unsafe {
-            match piece {
-                Self::Nothing => Null::to_napi_value(env, Null),
-                Self::Later => <()>::to_napi_value(env, ()),
-                Self::Truth(truth) => bool::to_napi_value(env, truth),
+            match value {
+                Self::Null => Null::to_napi_value(env, Null),
+                Self::Undefined => <()>::to_napi_value(env, ()),
+                Self::Bool(flag) => bool::to_napi_value(env, flag),
                 Self::Number(number) => f64::to_napi_value(env, number),
                 Self::Text(text) => String::to_napi_value(env, text),
-                Self::Raw(bytes) => Buffer::to_napi_value(env, Vec::from(bytes).into()),
-                Self::List(pieces) => Vec::to_napi_value(env, pieces),
+                Self::Buffer(bytes) => Buffer::to_napi_value(env, Vec::from(bytes).into()),
+                Self::List(values) => Vec::to_napi_value(env, values),
             }
         }
     }
 }
 
 /// An error for JavaScript. Its code is the prefix of the corresponding Redis error.
-pub(crate) type Failure = napi::Error<String>;
+pub(crate) type CodedError = napi::Error<String>;
 
-pub(crate) fn failure(error: &Error) -> Failure {
+pub(crate) fn command_error(error: &Error) -> CodedError {
     if *error == Error::Closed {
-        return closed(error);
+        return closed_error(error);
     }
     let text = error.to_string();
     let word = text.split(' ').next().unwrap_or_default();
     let is_code = word.len() > 2 && word.bytes().all(|byte| byte.is_ascii_uppercase());
-    Failure::new(if is_code { word } else { "ERR" }.to_owned(), text)
+    CodedError::new(if is_code { word } else { "ERR" }.to_owned(), text)
 }
 
 /// The error for a node that has left or does not exist.
-pub(crate) fn closed(words: impl ToString) -> Failure {
-    Failure::new("CLOSED".to_owned(), words.to_string())
+pub(crate) fn closed_error(message: impl ToString) -> CodedError {
+    CodedError::new("CLOSED".to_owned(), message.to_string())
 }
 
 /// Converts a timeout. Negative values and `NaN` become zero.
-pub(crate) fn within(milliseconds: f64) -> Duration {
+pub(crate) fn timeout_from_millis(milliseconds: f64) -> Duration {
     Duration::try_from_secs_f64((milliseconds / 1000.0).clamp(0.0, 1e9)).unwrap_or_default()
 }

@@ -6,23 +6,23 @@ use headcount::{ClientError, ClusterKey, Emitter, Selection};
 use napi_derive::napi;
 
 use crate::RUNTIME;
-use crate::data::{Data, Failure, Piece, closed};
-use crate::mail::{Address, Mail, Wake};
-use crate::rooms::in_json;
-use crate::table::{Table, empty};
+use crate::data::{CodedError, Data, ReturnValue, closed_error};
+use crate::queue::{CallId, EventQueue, Wake};
+use crate::rooms::sockets_to_json;
+use crate::table::{Table, clear};
 
-struct Open {
-    mail: Arc<Mail>,
+struct OpenEmitter {
+    queue: Arc<EventQueue>,
     emitter: Arc<OnceLock<Emitter>>,
 }
 
 thread_local! {
-    static EMITTERS: Table<Vec<Option<Open>>> = Table::default();
+    static EMITTERS: Table<Vec<Option<OpenEmitter>>> = Table::default();
 }
 
-fn failed(error: &ClientError) -> Failure {
+fn client_error(error: &ClientError) -> CodedError {
     let code = if error.may_have_been_executed() { "UNKNOWN" } else { "NOTSENT" };
-    Failure::new(code.to_owned(), error.to_string())
+    CodedError::new(code.to_owned(), error.to_string())
 }
 
 /// Connects to the first of these nodes that responds, then completes `call`.
@@ -32,25 +32,25 @@ pub fn open_emitter(
     key: Option<String>,
     nodes: Vec<String>,
     wake: Wake,
-    call: Address,
-) -> Result<u32, Failure> {
+    call: CallId,
+) -> Result<u32, CodedError> {
     let key: Option<ClusterKey> = key
         .map(|key| key.parse())
         .transpose()
-        .map_err(|error: headcount::KeyError| Failure::new("BADOPTION".to_owned(), error.to_string()))?;
-    let (mail, emitter) = (Mail::new(wake), Arc::new(OnceLock::new()));
-    let open = Open { mail: Arc::clone(&mail), emitter: Arc::clone(&emitter) };
+        .map_err(|error: headcount::KeyError| CodedError::new("BADOPTION".to_owned(), error.to_string()))?;
+    let (queue, emitter) = (EventQueue::new(wake), Arc::new(OnceLock::new()));
+    let open = OpenEmitter { queue: Arc::clone(&queue), emitter: Arc::clone(&emitter) };
     RUNTIME.spawn(async move {
         let connected = match key {
             Some(key) => Emitter::connect_with_key(&cluster, key, nodes).await,
             None => Emitter::connect_to(&cluster, nodes).await,
         };
-        let answer = connected.map(|connected| {
+        let result = connected.map(|connected| {
             // This is the only place that sets it.
             let _ = emitter.set(connected);
-            Piece::Nothing
+            ReturnValue::Null
         });
-        mail.answer(call, answer.map_err(|error| failed(&error)));
+        queue.complete(call, result.map_err(|error| client_error(&error)));
     });
     Ok(EMITTERS.with_borrow_mut(|all| {
         all.push(Some(open));
@@ -60,18 +60,18 @@ pub fn open_emitter(
 
 /// Drains an emitter's event queue.
 #[napi]
-pub fn take_for_emitter(number: u32) -> Vec<Piece> {
-    EMITTERS.with_borrow(|all| match all.get(number as usize) {
-        Some(Some(open)) => open.mail.take(),
+pub fn take_for_emitter(emitter_id: u32) -> Vec<ReturnValue> {
+    EMITTERS.with_borrow(|all| match all.get(emitter_id as usize) {
+        Some(Some(open)) => open.queue.drain(),
         _ => Vec::new(),
     })
 }
 
-fn open(number: u32) -> Result<(Emitter, Arc<Mail>), Failure> {
+fn lookup(emitter_id: u32) -> Result<(Emitter, Arc<EventQueue>), CodedError> {
     EMITTERS.with_borrow(|all| {
-        let open = all.get(number as usize).and_then(Option::as_ref);
-        let open = open.and_then(|open| Some((open.emitter.get()?.clone(), Arc::clone(&open.mail))));
-        open.ok_or_else(|| closed("this emitter is not connected"))
+        let open = all.get(emitter_id as usize).and_then(Option::as_ref);
+        let open = open.and_then(|open| Some((open.emitter.get()?.clone(), Arc::clone(&open.queue))));
+        open.ok_or_else(|| closed_error("this emitter is not connected"))
     })
 }
 
@@ -83,11 +83,14 @@ fn selection(emitter: &Emitter, namespace: String, to: Vec<String>, except: Vec<
 
 /// Sends a request to one of the nodes that serve `name`. The result is 1 if there is such a node, otherwise 0.
 #[napi]
-pub fn ask_server(number: u32, name: String, request: Data, call: Address) -> Result<(), Failure> {
-    let (emitter, mail) = open(number)?;
+pub fn ask_server(emitter_id: u32, name: String, request: Data, call: CallId) -> Result<(), CodedError> {
+    let (emitter, queue) = lookup(emitter_id)?;
     RUNTIME.spawn(async move {
         let asked = emitter.ask(&name, &request).await;
-        mail.answer(call, asked.map(|asked| Piece::Number(f64::from(u8::from(asked)))).map_err(|error| failed(&error)));
+        queue.complete(
+            call,
+            asked.map(|asked| ReturnValue::Number(f64::from(u8::from(asked)))).map_err(|error| client_error(&error)),
+        );
     });
     Ok(())
 }
@@ -95,31 +98,34 @@ pub fn ask_server(number: u32, name: String, request: Data, call: Address) -> Re
 /// Sends a packet to the sockets in the rooms `to`, or to all sockets if it is empty. The result is their number.
 #[napi]
 pub fn emit_packet(
-    number: u32,
+    emitter_id: u32,
     namespace: String,
     to: Vec<String>,
     except: Vec<String>,
     is_volatile: bool,
     packet: Data,
-    call: Address,
-) -> Result<(), Failure> {
-    let (emitter, mail) = open(number)?;
-    let chosen = selection(&emitter, namespace, to, except);
-    let chosen = if is_volatile { chosen.volatile() } else { chosen };
+    call: CallId,
+) -> Result<(), CodedError> {
+    let (emitter, queue) = lookup(emitter_id)?;
+    let selected = selection(&emitter, namespace, to, except);
+    let selected = if is_volatile { selected.volatile() } else { selected };
     RUNTIME.spawn(async move {
-        let reached = chosen.broadcast(packet).await;
-        mail.answer(call, reached.map(|reached| Piece::Number(reached as f64)).map_err(|error| failed(&error)));
+        let reached = selected.broadcast(packet).await;
+        queue.complete(
+            call,
+            reached.map(|reached| ReturnValue::Number(reached as f64)).map_err(|error| client_error(&error)),
+        );
     });
     Ok(())
 }
 
 /// Publishes an event on the topic where a namespace's servers listen for emitters.
 #[napi]
-pub fn emit_to_servers(number: u32, topic: String, event: Data, call: Address) -> Result<(), Failure> {
-    let (emitter, mail) = open(number)?;
+pub fn emit_to_servers(emitter_id: u32, topic: String, event: Data, call: CallId) -> Result<(), CodedError> {
+    let (emitter, queue) = lookup(emitter_id)?;
     RUNTIME.spawn(async move {
         let published = emitter.publish(&topic, &event).await;
-        mail.answer(call, published.map(|_| Piece::Nothing).map_err(|error| failed(&error)));
+        queue.complete(call, published.map(|_| ReturnValue::Null).map_err(|error| client_error(&error)));
     });
     Ok(())
 }
@@ -134,38 +140,38 @@ pub fn reserved_events() -> Vec<String> {
 /// empty.
 #[napi]
 pub fn order(
-    number: u32,
+    emitter_id: u32,
     namespace: String,
     to: Vec<String>,
     except: Vec<String>,
-    order: String,
+    operation: String,
     arguments: Vec<String>,
-    call: Address,
-) -> Result<(), Failure> {
-    let (emitter, mail) = open(number)?;
-    let chosen = selection(&emitter, namespace, to, except);
+    call: CallId,
+) -> Result<(), CodedError> {
+    let (emitter, queue) = lookup(emitter_id)?;
+    let selected = selection(&emitter, namespace, to, except);
     RUNTIME.spawn(async move {
-        let answer = match order.as_str() {
-            "join" => chosen.join(arguments).await.map(|()| Piece::Nothing),
-            "leave" => chosen.leave(arguments).await.map(|()| Piece::Nothing),
-            "count" => chosen.count().await.map(|count| Piece::Number(count as f64)),
-            "disconnect" => chosen.disconnect().await.map(|()| Piece::Nothing),
-            _ => chosen.fetch_sockets().await.map(|sockets| Piece::Text(in_json(&sockets))),
+        let result = match operation.as_str() {
+            "join" => selected.join(arguments).await.map(|()| ReturnValue::Null),
+            "leave" => selected.leave(arguments).await.map(|()| ReturnValue::Null),
+            "count" => selected.count().await.map(|count| ReturnValue::Number(count as f64)),
+            "disconnect" => selected.disconnect().await.map(|()| ReturnValue::Null),
+            _ => selected.fetch_sockets().await.map(|sockets| ReturnValue::Text(sockets_to_json(&sockets))),
         };
-        mail.answer(call, answer.map_err(|error| failed(&error)));
+        queue.complete(call, result.map_err(|error| client_error(&error)));
     });
     Ok(())
 }
 
 #[napi]
-pub fn close_emitter(number: u32) {
-    let open = EMITTERS.with_borrow_mut(|all| all.get_mut(number as usize).and_then(Option::take));
+pub fn close_emitter(emitter_id: u32) {
+    let open = EMITTERS.with_borrow_mut(|all| all.get_mut(emitter_id as usize).and_then(Option::take));
     if let Some(open) = open {
-        open.mail.close();
+        open.queue.close();
     }
 }
 
 /// Drops all emitters when this JavaScript thread exits.
-pub(crate) fn end_all() {
-    empty(&EMITTERS);
+pub(crate) fn drop_all() {
+    clear(&EMITTERS);
 }

@@ -6,9 +6,9 @@
 //! woken once for each batch.
 //!
 //! - `data`: value conversion; `table`: per-thread tables
-//! - `mail`: the event queue
+//! - `queue`: the event queue
 //! - `nodes`: starting, querying and stopping nodes
-//! - `handles`: presence handles; `commands`: their commands; `plain`: the fast path for calling them
+//! - `handles`: presence handles; `commands`: their commands; `fast_path`: the fast path for calling them
 //! - `streams`: subscriptions, watches and tracked sessions; `rooms`: this process's sockets; `emitters`: sending to
 //!   sockets from outside the cluster
 //! - `requests`: requests between nodes; `actors`: calls to hosted actors
@@ -20,10 +20,10 @@ mod actors;
 mod commands;
 mod data;
 mod emitters;
+mod fast_path;
 mod handles;
-mod mail;
 mod nodes;
-mod plain;
+mod queue;
 mod requests;
 mod rooms;
 mod streams;
@@ -60,21 +60,21 @@ pub fn begin(env: Env) -> napi::Result<u32> {
     let copies = COPIES.replace(COPIES.get() + 1);
     if copies == 0 {
         env.add_env_cleanup_hook((), |()| {
-            actors::end_all();
-            streams::end_all();
-            rooms::end_all();
-            emitters::end_all();
-            handles::end_all();
-            nodes::end_all();
+            actors::drop_all();
+            streams::abort_all();
+            rooms::drop_all();
+            emitters::drop_all();
+            handles::drop_all();
+            nodes::kill_all();
         })?;
-        log();
+        init_logging();
     }
     Ok(copies)
 }
 
 /// Logs to stderr at the level in `HEADCOUNT_LOG` (warnings by default). If the reader stalls, lines are dropped rather
 /// than blocking a node.
-fn log() {
+fn init_logging() {
     let level = std::env::var("HEADCOUNT_LOG").unwrap_or_else(|_| "warn".to_owned()).to_lowercase();
     let directives = if level == "off" || level.contains('=') { level } else { format!("warn,headcount={level}") };
     let filter = EnvFilter::builder().parse(directives).unwrap_or_else(|_| EnvFilter::new("warn"));

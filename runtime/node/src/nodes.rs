@@ -9,18 +9,18 @@ use serde_json::{Value, json};
 use tokio::task::AbortHandle;
 
 use crate::RUNTIME;
-use crate::data::{Failure, Piece, closed, within};
+use crate::data::{CodedError, ReturnValue, closed_error, timeout_from_millis};
 use crate::handles::{self, Handle};
-use crate::mail::{Address, Mail, News, Wake};
-use crate::table::{Table, empty};
+use crate::queue::{CallId, EventQueue, QueuedEvent, Wake};
+use crate::table::{Table, clear};
 
 /// The address for the node's own events: membership changes, and the node stopping.
-const OF_NODE: Address = 0;
+const NODE_EVENTS: CallId = 0;
 
-pub(crate) const LEFT: &str = "this node has left the cluster";
+pub(crate) const LEFT_MESSAGE: &str = "this node has left the cluster";
 
-struct Open {
-    mail: Arc<Mail>,
+struct OpenNode {
+    queue: Arc<EventQueue>,
     /// Set once the node has started.
     node: Arc<OnceLock<Node>>,
     /// The task that starts the node and forwards its events.
@@ -28,59 +28,59 @@ struct Open {
 }
 
 thread_local! {
-    static NODES: Table<Vec<Option<Open>>> = Table::default();
+    static NODES: Table<Vec<Option<OpenNode>>> = Table::default();
 }
 
-fn with<R>(number: u32, ask: impl FnOnce(&Node) -> R) -> Result<R, Failure> {
+fn with_node<R>(node_index: u32, action: impl FnOnce(&Node) -> R) -> Result<R, CodedError> {
     NODES.with_borrow(|nodes| {
-        let open = nodes.get(number as usize).and_then(Option::as_ref);
-        let node = open.and_then(|open| open.node.get()).map(ask);
-        node.ok_or_else(|| closed(LEFT))
+        let open = nodes.get(node_index as usize).and_then(Option::as_ref);
+        let node = open.and_then(|open| open.node.get()).map(action);
+        node.ok_or_else(|| closed_error(LEFT_MESSAGE))
     })
 }
 
 /// Starts a node and returns its number. `options` holds settings in TOML. `call` completes once the node is listening.
 #[napi]
-pub fn start(options: String, wake: Wake, call: Address) -> Result<u32, Failure> {
+pub fn start(options: String, wake: Wake, call: CallId) -> Result<u32, CodedError> {
     let config = Layers::new().text("options", &options).and_then(Layers::finish);
-    let config = config.map_err(|error| Failure::new("BADOPTION".to_owned(), error.to_string()))?;
-    let (mail, node) = (Mail::new(wake), Arc::new(OnceLock::new()));
-    let task = RUNTIME.spawn(live(config, Arc::clone(&mail), Arc::clone(&node), call)).abort_handle();
+    let config = config.map_err(|error| CodedError::new("BADOPTION".to_owned(), error.to_string()))?;
+    let (queue, node) = (EventQueue::new(wake), Arc::new(OnceLock::new()));
+    let task = RUNTIME.spawn(run_node(config, Arc::clone(&queue), Arc::clone(&node), call)).abort_handle();
     Ok(NODES.with_borrow_mut(|nodes| {
-        nodes.push(Some(Open { mail, node, task }));
+        nodes.push(Some(OpenNode { queue, node, task }));
         nodes.len() as u32 - 1
     }))
 }
 
-async fn live(config: Config, mail: Arc<Mail>, node: Arc<OnceLock<Node>>, call: Address) {
+async fn run_node(config: Config, queue: Arc<EventQueue>, node: Arc<OnceLock<Node>>, call: CallId) {
     match NodeBuilder::from(config).start().await {
         Ok(started) => {
-            let told = follow(started.clone(), Arc::clone(&mail));
+            let forwarding = forward_members(started.clone(), Arc::clone(&queue));
             drop(node.set(started));
-            mail.answer(call, Ok(Piece::Nothing));
-            told.await;
+            queue.complete(call, Ok(ReturnValue::Null));
+            forwarding.await;
         }
         Err(error) => {
-            mail.answer(call, Err(Failure::new("NOSTART".to_owned(), error.to_string())));
-            mail.close();
+            queue.complete(call, Err(CodedError::new("NOSTART".to_owned(), error.to_string())));
+            queue.close();
         }
     }
 }
 
 /// Forwards membership events until the node stops. It drops its node handle so as not to keep the node alive.
-fn follow(node: Node, mail: Arc<Mail>) -> impl Future<Output = ()> + Send {
+fn forward_members(node: Node, queue: Arc<EventQueue>) -> impl Future<Output = ()> + Send {
     let mut members = node.members();
     async move {
         drop(node);
         while let Some(event) = members.recv().await {
-            let told = member(&event.member, event.state).to_string();
-            mail.put(OF_NODE, News::Item(Piece::Text(told)));
+            let encoded = member_to_json(&event.member, event.state).to_string();
+            queue.push(NODE_EVENTS, QueuedEvent::Item(ReturnValue::Text(encoded)));
         }
-        mail.put(OF_NODE, News::End);
+        queue.push(NODE_EVENTS, QueuedEvent::End);
     }
 }
 
-fn member(member: &Member, state: MemberState) -> Value {
+fn member_to_json(member: &Member, state: MemberState) -> Value {
     json!({
         "name": member.node.whole(),
         "address": member.addr.to_string(),
@@ -91,95 +91,95 @@ fn member(member: &Member, state: MemberState) -> Value {
 
 /// A handle to the node's data.
 #[napi]
-pub fn presence(number: u32) -> Result<u32, Failure> {
-    let (node, mail) = open(number)?;
-    Ok(handles::add(Handle { presence: node.presence(), mail, thread: node.runtime().clone(), is_raw: false }))
+pub fn presence(node_index: u32) -> Result<u32, CodedError> {
+    let (node, queue) = lookup(node_index)?;
+    Ok(handles::add(Handle { presence: node.presence(), queue, runtime: node.runtime().clone(), is_raw: false }))
 }
 
 /// Drains the node's event queue.
 #[napi]
-pub fn take(number: u32) -> Vec<Piece> {
-    NODES.with_borrow(|nodes| match nodes.get(number as usize) {
-        Some(Some(open)) => open.mail.take(),
+pub fn take(node_index: u32) -> Vec<ReturnValue> {
+    NODES.with_borrow(|nodes| match nodes.get(node_index as usize) {
+        Some(Some(open)) => open.queue.drain(),
         _ => Vec::new(),
     })
 }
 
 /// The members that are up or down, as JSON, this node first.
 #[napi]
-pub fn members(number: u32) -> Result<String, Failure> {
-    with(number, |node| {
+pub fn members(node_index: u32) -> Result<String, CodedError> {
+    with_node(node_index, |node| {
         let members = node.members().current().into_iter();
-        Value::Array(members.map(|(of, state)| member(&of, state)).collect()).to_string()
+        Value::Array(members.map(|(member, state)| member_to_json(&member, state)).collect()).to_string()
     })
 }
 
 /// The address on which the node serves Redis clients.
 #[napi]
-pub fn resp_address(number: u32) -> Result<Option<String>, Failure> {
-    with(number, |node| node.resp_address().map(|address| address.to_string()))
+pub fn resp_address(node_index: u32) -> Result<Option<String>, CodedError> {
+    with_node(node_index, |node| node.resp_address().map(|address| address.to_string()))
 }
 
 /// Counters and gauges, as JSON.
 #[napi]
-pub fn stats(number: u32) -> Result<String, Failure> {
+pub fn stats(node_index: u32) -> Result<String, CodedError> {
     // Serializing plain numbers cannot fail.
-    with(number, |node| serde_json::to_string(&node.stats()).unwrap_or_default())
+    with_node(node_index, |node| serde_json::to_string(&node.stats()).unwrap_or_default())
 }
 
 /// Completes `call` once the node has loaded the cluster's data.
 #[napi]
-pub fn ready(number: u32, call: Address) -> Result<(), Failure> {
-    let (node, mail) = open(number)?;
+pub fn ready(node_index: u32, call: CallId) -> Result<(), CodedError> {
+    let (node, queue) = lookup(node_index)?;
     RUNTIME.spawn(async move {
-        let ready = async { node.ready().await.map(|ready| Piece::Text(ready.to_string())) };
-        let answer = ready.await.map_err(closed);
+        let ready = async { node.ready().await.map(|ready| ReturnValue::Text(ready.to_string())) };
+        let result = ready.await.map_err(closed_error);
         drop(node);
-        mail.answer(call, answer);
+        queue.complete(call, result);
     });
     Ok(())
 }
 
 /// Completes `call` once `nodes` nodes have persisted everything that this node holds now.
 #[napi]
-pub fn save(number: u32, nodes: u32, milliseconds: f64, call: Address) -> Result<(), Failure> {
-    let (node, mail) = open(number)?;
+pub fn save(node_index: u32, nodes: u32, milliseconds: f64, call: CallId) -> Result<(), CodedError> {
+    let (node, queue) = lookup(node_index)?;
     RUNTIME.spawn(async move {
-        let saved = node.save(nodes as usize, within(milliseconds)).await;
-        let failure = |error: SaveError| Failure::new("NOTSAVED".to_owned(), error.to_string());
-        mail.answer(call, saved.map(|()| Piece::Text(String::new())).map_err(failure));
+        let saved = node.save(nodes as usize, timeout_from_millis(milliseconds)).await;
+        let convert = |error: SaveError| CodedError::new("NOTSAVED".to_owned(), error.to_string());
+        queue.complete(call, saved.map(|()| ReturnValue::Text(String::new())).map_err(convert));
     });
     Ok(())
 }
 
 /// A node and its queue.
-pub(crate) fn open(number: u32) -> Result<(Node, Arc<Mail>), Failure> {
-    Ok((with(number, Node::clone)?, mail(number)?))
+pub(crate) fn lookup(node_index: u32) -> Result<(Node, Arc<EventQueue>), CodedError> {
+    Ok((with_node(node_index, Node::clone)?, queue_of(node_index)?))
 }
 
-fn mail(number: u32) -> Result<Arc<Mail>, Failure> {
-    let mail = NODES.with_borrow(|nodes| Some(Arc::clone(&nodes.get(number as usize)?.as_ref()?.mail)));
-    mail.ok_or_else(|| closed(LEFT))
+fn queue_of(node_index: u32) -> Result<Arc<EventQueue>, CodedError> {
+    let queue = NODES.with_borrow(|nodes| Some(Arc::clone(&nodes.get(node_index as usize)?.as_ref()?.queue)));
+    queue.ok_or_else(|| closed_error(LEFT_MESSAGE))
 }
 
 /// Leaves the cluster gracefully. The result is a text report. Afterwards the node no longer keeps the process running.
 #[napi]
-pub fn leave(number: u32, call: Address) -> Result<(), Failure> {
-    let (node, mail) = open(number)?;
+pub fn leave(node_index: u32, call: CallId) -> Result<(), CodedError> {
+    let (node, queue) = lookup(node_index)?;
     RUNTIME.spawn(async move {
         let report = node.leave().await;
-        mail.answer(call, Ok(Piece::Text(report.to_string())));
-        mail.close();
+        queue.complete(call, Ok(ReturnValue::Text(report.to_string())));
+        queue.close();
     });
     Ok(())
 }
 
 /// Stops the node immediately, as if it had crashed.
 #[napi]
-pub fn kill(number: u32) {
-    let open = NODES.with_borrow_mut(|nodes| nodes.get_mut(number as usize).and_then(Option::take));
+pub fn kill(node_index: u32) {
+    let open = NODES.with_borrow_mut(|nodes| nodes.get_mut(node_index as usize).and_then(Option::take));
     if let Some(open) = open {
-        open.mail.close();
+        open.queue.close();
         open.task.abort();
         if let Some(node) = open.node.get() {
             node.clone().kill();
@@ -188,8 +188,8 @@ pub fn kill(number: u32) {
 }
 
 /// Kills all nodes when this JavaScript thread exits, including those with pending calls.
-pub(crate) fn end_all() {
+pub(crate) fn kill_all() {
     let count = NODES.with_borrow(|nodes| nodes.len() as u32);
     (0..count).for_each(kill);
-    empty(&NODES);
+    clear(&NODES);
 }

@@ -15,56 +15,59 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::runtime::Handle as Runtime;
 
-use crate::data::{Data, Failure, Piece, closed, failure};
-use crate::mail::{Address, Mail, News};
+use crate::data::{CodedError, Data, ReturnValue, closed_error, command_error};
 use crate::nodes;
-use crate::table::{Table, empty};
+use crate::queue::{CallId, EventQueue, QueuedEvent};
+use crate::table::{Table, clear};
 
-type Shared = Arc<Mutex<Socket>>;
+type SharedSocket = Arc<Mutex<Socket>>;
 
-struct Open {
+struct OpenRooms {
     rooms: Arc<OnceLock<Rooms>>,
-    mail: Arc<Mail>,
+    queue: Arc<EventQueue>,
     /// The node's runtime, on whose thread packets arrive.
-    thread: Runtime,
+    runtime: Runtime,
 }
 
 thread_local! {
-    static ROOMS: Table<Vec<Option<Open>>> = Table::default();
+    static ROOMS: Table<Vec<Option<OpenRooms>>> = Table::default();
     /// The sockets of this thread, by their streams.
-    static SOCKETS: Table<HashMap<Address, Shared>> = Table::default();
+    static SOCKETS: Table<HashMap<CallId, SharedSocket>> = Table::default();
 }
 
-fn refused(error: &RoomsError) -> Failure {
+fn rooms_error(error: &RoomsError) -> CodedError {
     match error {
-        RoomsError::Presence(error) => failure(error),
-        other => Failure::new("ERR".to_owned(), other.to_string()),
+        RoomsError::Presence(error) => command_error(error),
+        other => CodedError::new("ERR".to_owned(), other.to_string()),
     }
 }
 
-fn with<R>(number: u32, ask: impl FnOnce(&Rooms, &Open) -> Result<R, Failure>) -> Result<R, Failure> {
+fn with_rooms<R>(
+    rooms_id: u32,
+    action: impl FnOnce(&Rooms, &OpenRooms) -> Result<R, CodedError>,
+) -> Result<R, CodedError> {
     ROOMS.with_borrow(|all| {
-        let open = all.get(number as usize).and_then(Option::as_ref).and_then(|open| Some((open.rooms.get()?, open)));
-        open.map_or_else(|| Err(closed("these rooms are not open")), |(rooms, open)| ask(rooms, open))
+        let open = all.get(rooms_id as usize).and_then(Option::as_ref).and_then(|open| Some((open.rooms.get()?, open)));
+        open.map_or_else(|| Err(closed_error("these rooms are not open")), |(rooms, open)| action(rooms, open))
     })
 }
 
 /// Opens a namespace and returns its number. `call` completes once it is open.
 #[napi]
-pub fn open_rooms(node: u32, namespace: String, call: Address) -> Result<u32, Failure> {
-    let (node, mail) = nodes::open(node)?;
+pub fn open_rooms(node: u32, namespace: String, call: CallId) -> Result<u32, CodedError> {
+    let (node, queue) = nodes::lookup(node)?;
     let rooms = Arc::new(OnceLock::new());
-    let thread = node.runtime().clone();
-    let open = Open { rooms: Arc::clone(&rooms), mail: Arc::clone(&mail), thread: thread.clone() };
-    thread.spawn(async move {
+    let runtime = node.runtime().clone();
+    let open = OpenRooms { rooms: Arc::clone(&rooms), queue: Arc::clone(&queue), runtime: runtime.clone() };
+    runtime.spawn(async move {
         let opened = node.rooms(namespace).await;
         drop(node);
-        let answer = opened.map(|opened| {
+        let result = opened.map(|opened| {
             // This is the only place that sets it.
             let _ = rooms.set(opened);
-            Piece::Nothing
+            ReturnValue::Null
         });
-        mail.answer(call, answer.map_err(|error| refused(&error)));
+        queue.complete(call, result.map_err(|error| rooms_error(&error)));
     });
     Ok(ROOMS.with_borrow_mut(|all| {
         all.push(Some(open));
@@ -84,14 +87,14 @@ pub fn close_rooms(rooms: u32) {
 /// Operations from Rust servers and emitters arrive as items of `stream`: a packet, or the rooms that the socket was
 /// added to (1) or removed from (0). The stream ends when they disconnect the socket.
 #[napi]
-pub fn connect_socket(rooms: u32, id: String, data: Data, stream: Address) -> Result<(), Failure> {
-    with(rooms, |rooms, open| {
-        let socket = rooms.connect_told(&id, data).now_or_never();
+pub fn connect_socket(rooms: u32, id: String, data: Data, stream: CallId) -> Result<(), CodedError> {
+    with_rooms(rooms, |rooms, open| {
+        let socket = rooms.connect_with_moves(&id, data).now_or_never();
         let socket = socket.unwrap_or_else(|| Err(RoomsError::Disconnected { id: id.clone() }));
-        let socket: Shared = Arc::new(Mutex::new(socket.map_err(|error| refused(&error))?));
+        let socket: SharedSocket = Arc::new(Mutex::new(socket.map_err(|error| rooms_error(&error))?));
         SOCKETS.with_borrow_mut(|all| all.insert(stream, Arc::clone(&socket)));
-        let (socket, mail, rooms) = (Arc::downgrade(&socket), Arc::clone(&open.mail), rooms.clone());
-        open.thread.spawn(async move {
+        let (socket, queue, rooms) = (Arc::downgrade(&socket), Arc::clone(&open.queue), rooms.clone());
+        open.runtime.spawn(async move {
             let next = || {
                 poll_fn(|context| match socket.upgrade() {
                     Some(socket) => socket.lock().poll_next_unpin(context),
@@ -101,46 +104,51 @@ pub fn connect_socket(rooms: u32, id: String, data: Data, stream: Address) -> Re
             while let Some(event) = next().await {
                 let item = match event {
                     // An emitter's event with binary data starts with a zero byte, which JSON never does.
-                    SocketEvent::Packet(packet) => Piece::stored(&packet.payload, packet.payload.starts_with(b"\0")),
+                    SocketEvent::Packet(packet) => {
+                        ReturnValue::from_bytes(&packet.payload, packet.payload.starts_with(b"\0"))
+                    }
                     SocketEvent::Moved { joined, rooms } => {
-                        let rooms = rooms.into_iter().map(Piece::Text).collect();
-                        Piece::List(vec![Piece::Number(f64::from(u8::from(joined))), Piece::List(rooms)])
+                        let rooms = rooms.into_iter().map(ReturnValue::Text).collect();
+                        ReturnValue::List(vec![
+                            ReturnValue::Number(f64::from(u8::from(joined))),
+                            ReturnValue::List(rooms),
+                        ])
                     }
                     _ => continue,
                 };
-                mail.room().await;
-                mail.put(stream, News::Item(item));
+                queue.wait_for_capacity().await;
+                queue.push(stream, QueuedEvent::Item(item));
             }
             // If the node has left, the server continues alone and keeps its sockets.
             if rooms.size("").await.is_ok() {
-                mail.put(stream, News::End);
+                queue.push(stream, QueuedEvent::End);
             }
         });
         Ok(())
     })
 }
 
-fn socket(stream: Address) -> Result<Shared, Failure> {
+fn lookup_socket(stream: CallId) -> Result<SharedSocket, CodedError> {
     let socket = SOCKETS.with_borrow(|all| all.get(&stream).cloned());
-    socket.ok_or_else(|| closed("this socket has been disconnected"))
+    socket.ok_or_else(|| closed_error("this socket has been disconnected"))
 }
 
 #[napi]
-pub fn join_rooms(stream: Address, rooms: Vec<String>) -> Result<(), Failure> {
-    let socket = socket(stream)?;
+pub fn join_rooms(stream: CallId, rooms: Vec<String>) -> Result<(), CodedError> {
+    let socket = lookup_socket(stream)?;
     let joined = socket.lock().join(rooms).now_or_never();
-    joined.unwrap_or(Ok(())).map_err(|error| refused(&error))
+    joined.unwrap_or(Ok(())).map_err(|error| rooms_error(&error))
 }
 
 #[napi]
-pub fn leave_rooms(stream: Address, rooms: Vec<String>) -> Result<(), Failure> {
-    let socket = socket(stream)?;
+pub fn leave_rooms(stream: CallId, rooms: Vec<String>) -> Result<(), CodedError> {
+    let socket = lookup_socket(stream)?;
     let left = socket.lock().leave(rooms).now_or_never();
-    left.unwrap_or(Ok(())).map_err(|error| refused(&error))
+    left.unwrap_or(Ok(())).map_err(|error| rooms_error(&error))
 }
 
 #[napi]
-pub fn disconnect_socket(stream: Address) {
+pub fn disconnect_socket(stream: CallId) {
     let socket = SOCKETS.with_borrow_mut(|all| all.remove(&stream));
     drop(socket);
 }
@@ -153,21 +161,21 @@ fn selection(rooms: &Rooms, to: Vec<String>, except: Vec<String>) -> Selection {
 
 /// The other nodes with a socket in one of the rooms `to`, or with any socket if it is empty.
 #[napi]
-pub fn nodes_with(rooms: u32, to: Vec<String>) -> Result<Vec<String>, Failure> {
-    with(rooms, |rooms, _| {
-        let nodes = selection(rooms, to, Vec::new()).nodes().map_err(|error| failure(&error))?;
+pub fn nodes_with(rooms: u32, to: Vec<String>) -> Result<Vec<String>, CodedError> {
+    with_rooms(rooms, |rooms, _| {
+        let nodes = selection(rooms, to, Vec::new()).nodes().map_err(|error| command_error(&error))?;
         Ok(nodes.iter().map(|node| node.whole().to_owned()).collect())
     })
 }
 
 /// The rooms of all nodes, including each socket's own room.
 #[napi]
-pub fn all_rooms(rooms: u32) -> Result<Vec<String>, Failure> {
-    with(rooms, |rooms, _| {
+pub fn all_rooms(rooms: u32) -> Result<Vec<String>, CodedError> {
+    with_rooms(rooms, |rooms, _| {
         // These read the local replica, so they complete immediately.
-        let answers = rooms.all_rooms().now_or_never().zip(rooms.all().ids().now_or_never());
-        let (joined, own) = answers.unwrap_or((Ok(Vec::new()), Ok(Vec::new())));
-        Ok([joined.map_err(|error| failure(&error))?, own.map_err(|error| failure(&error))?].concat())
+        let results = rooms.all_rooms().now_or_never().zip(rooms.all().ids().now_or_never());
+        let (joined, own) = results.unwrap_or((Ok(Vec::new()), Ok(Vec::new())));
+        Ok([joined.map_err(|error| command_error(&error))?, own.map_err(|error| command_error(&error))?].concat())
     })
 }
 
@@ -185,10 +193,10 @@ pub fn send_packet(
     to: Vec<String>,
     except: Vec<String>,
     packet: Data,
-) -> Result<(), Failure> {
-    with(rooms, |rooms, _| {
+) -> Result<(), CodedError> {
+    with_rooms(rooms, |rooms, _| {
         let nodes = nodes.iter().filter_map(|node| NodeId::new(node).ok()).collect();
-        selection(rooms, to, except).broadcast_at(nodes, packet).map_err(|error| failure(&error))
+        selection(rooms, to, except).broadcast_at(nodes, packet).map_err(|error| command_error(&error))
     })
 }
 
@@ -199,45 +207,45 @@ pub fn order_in(
     rooms: u32,
     to: Vec<String>,
     except: Vec<String>,
-    order: String,
+    operation: String,
     arguments: Vec<Data>,
-    call: Address,
-) -> Result<(), Failure> {
-    with(rooms, |rooms, open| {
-        let (chosen, mail) = (selection(rooms, to, except), Arc::clone(&open.mail));
+    call: CallId,
+) -> Result<(), CodedError> {
+    with_rooms(rooms, |rooms, open| {
+        let (selected, queue) = (selection(rooms, to, except), Arc::clone(&open.queue));
         let names = |arguments: Vec<Data>| -> Vec<String> {
             arguments.iter().map(|name| String::from_utf8_lossy(name).into_owned()).collect()
         };
-        open.thread.spawn(async move {
-            let done = match order.as_str() {
+        open.runtime.spawn(async move {
+            let done = match operation.as_str() {
                 "broadcast" => {
                     let packet = arguments.into_iter().next().map(Bytes::from).unwrap_or_default();
-                    chosen.broadcast(packet).await.map_err(RoomsError::from)
+                    selected.broadcast(packet).await.map_err(RoomsError::from)
                 }
-                "join" => chosen.join(names(arguments)).await,
-                "leave" => chosen.leave(names(arguments)).await,
-                "disconnect" => chosen.disconnect().await,
+                "join" => selected.join(names(arguments)).await,
+                "leave" => selected.leave(names(arguments)).await,
+                "disconnect" => selected.disconnect().await,
                 _ => {
-                    let sockets = chosen.fetch_sockets().await.map_err(|error| failure(&error));
-                    return mail.answer(call, sockets.map(|sockets| Piece::Text(in_json(&sockets))));
+                    let sockets = selected.fetch_sockets().await.map_err(|error| command_error(&error));
+                    return queue.complete(call, sockets.map(|sockets| ReturnValue::Text(sockets_to_json(&sockets))));
                 }
             };
-            mail.answer(call, done.map(|()| Piece::Nothing).map_err(|error| refused(&error)));
+            queue.complete(call, done.map(|()| ReturnValue::Null).map_err(|error| rooms_error(&error)));
         });
         Ok(())
     })
 }
 
 /// Serializes socket details as JSON.
-pub(crate) fn in_json(sockets: &[SocketInfo]) -> String {
+pub(crate) fn sockets_to_json(sockets: &[SocketInfo]) -> String {
     let sockets = sockets.iter().map(
-        |of| json!({ "id": of.id, "server": of.node, "rooms": of.rooms, "data": String::from_utf8_lossy(&of.data) }),
+        |socket| json!({ "id": socket.id, "server": socket.node, "rooms": socket.rooms, "data": String::from_utf8_lossy(&socket.data) }),
     );
     Value::Array(sockets.collect()).to_string()
 }
 
 /// Drops all sockets and namespaces when this JavaScript thread exits.
-pub(crate) fn end_all() {
-    empty(&SOCKETS);
-    empty(&ROOMS);
+pub(crate) fn drop_all() {
+    clear(&SOCKETS);
+    clear(&ROOMS);
 }

@@ -13,32 +13,34 @@ use serde_json::{Value, json};
 use tokio::runtime::Handle as Runtime;
 use tokio::task::AbortHandle;
 
-use crate::data::{Data, Failure, Piece, failure};
-use crate::handles::{Handle, with};
-use crate::mail::{Address, Mail, News};
-use crate::table::{Table, empty};
+use crate::data::{CodedError, Data, ReturnValue, command_error};
+use crate::handles::{Handle, with_handle};
+use crate::queue::{CallId, EventQueue, QueuedEvent};
+use crate::table::{Table, clear};
 
 thread_local! {
-    static STREAMS: Table<HashMap<Address, AbortHandle>> = Table::default();
+    static STREAMS: Table<HashMap<CallId, AbortHandle>> = Table::default();
 }
 
 /// Runs `work`, which queues its own events, until [`end_stream`].
-fn keep(stream: Address, handle: &Handle, work: impl Future<Output = Result<(), Error>> + Send + 'static) {
-    keep_on(stream, &handle.mail, &handle.thread, async { work.await.map_err(|error| failure(&error)) });
+fn spawn_stream(stream: CallId, handle: &Handle, work: impl Future<Output = Result<(), Error>> + Send + 'static) {
+    spawn_stream_on(stream, &handle.queue, &handle.runtime, async {
+        work.await.map_err(|error| command_error(&error))
+    });
 }
 
-/// Like `keep`, but takes the node's queue and runtime instead of a handle.
-pub(crate) fn keep_on(
-    stream: Address,
-    mail: &Arc<Mail>,
-    thread: &Runtime,
-    work: impl Future<Output = Result<(), Failure>> + Send + 'static,
+/// Like `spawn_stream`, but takes the node's queue and runtime instead of a handle.
+pub(crate) fn spawn_stream_on(
+    stream: CallId,
+    queue: &Arc<EventQueue>,
+    runtime: &Runtime,
+    work: impl Future<Output = Result<(), CodedError>> + Send + 'static,
 ) {
-    let mail = Arc::clone(mail);
-    let task = thread.spawn(async move {
+    let queue = Arc::clone(queue);
+    let task = runtime.spawn(async move {
         match work.await {
-            Ok(()) => mail.put(stream, News::End),
-            Err(error) => mail.answer(stream, Err(error)),
+            Ok(()) => queue.push(stream, QueuedEvent::End),
+            Err(error) => queue.complete(stream, Err(error)),
         }
     });
     STREAMS.with_borrow_mut(|streams| streams.insert(stream, task.abort_handle()));
@@ -46,7 +48,7 @@ pub(crate) fn keep_on(
 
 /// Ends a stream. JavaScript ignores its remaining queued items.
 #[napi]
-pub fn end_stream(stream: Address) {
+pub fn end_stream(stream: CallId) {
     if let Some(task) = STREAMS.with_borrow_mut(|streams| streams.remove(&stream)) {
         task.abort();
     }
@@ -54,19 +56,19 @@ pub fn end_stream(stream: Address) {
 
 /// Subscribes to a topic or a pattern. The stream's result arrives once every node knows about the subscription.
 #[napi]
-pub fn subscribe(number: u32, name: Data, is_pattern: bool, stream: Address) -> Result<(), Failure> {
+pub fn subscribe(handle_id: u32, name: Data, is_pattern: bool, stream: CallId) -> Result<(), CodedError> {
     let name = Bytes::from(name);
-    with(number, |handle| {
-        let Handle { presence, mail, is_raw, .. } = handle.clone();
-        keep(stream, handle, async move {
+    with_handle(handle_id, |handle| {
+        let Handle { presence, queue, is_raw, .. } = handle.clone();
+        spawn_stream(stream, handle, async move {
             let subscribed = if is_pattern { presence.psubscribe(name).await } else { presence.subscribe(name).await };
             // Drop the handle now, or it could keep a session alive.
             drop(presence);
             let mut subscription = subscribed?;
-            mail.put(stream, News::Answer(Piece::Nothing));
+            queue.push(stream, QueuedEvent::Reply(ReturnValue::Null));
             while let Some(event) = subscription.recv().await {
-                mail.room().await;
-                mail.put(stream, News::Item(heard(&event, is_pattern, is_raw)));
+                queue.wait_for_capacity().await;
+                queue.push(stream, QueuedEvent::Item(event_to_value(&event, is_pattern, is_raw)));
             }
             Ok(())
         });
@@ -75,31 +77,31 @@ pub fn subscribe(number: u32, name: Data, is_pattern: bool, stream: Address) -> 
 }
 
 /// Converts an event to its payload, to payload and topic for a pattern subscription, or to a number for a gap.
-fn heard(event: &Event, is_pattern: bool, is_raw: bool) -> Piece {
+fn event_to_value(event: &Event, is_pattern: bool, is_raw: bool) -> ReturnValue {
     match event {
         Event::Message { topic, payload, .. } if is_pattern => {
-            Piece::List(vec![Piece::stored(payload, is_raw), Piece::stored(topic, false)])
+            ReturnValue::List(vec![ReturnValue::from_bytes(payload, is_raw), ReturnValue::from_bytes(topic, false)])
         }
-        Event::Message { payload, .. } => Piece::stored(payload, is_raw),
-        Event::Gap { missed } => Piece::Number(missed.map_or(-1.0, |missed| missed as f64)),
+        Event::Message { payload, .. } => ReturnValue::from_bytes(payload, is_raw),
+        Event::Gap { missed } => ReturnValue::Number(missed.map_or(-1.0, |missed| missed as f64)),
         // No other variant exists yet. Report a future one as a gap of unknown size.
-        _ => Piece::Number(-1.0),
+        _ => ReturnValue::Number(-1.0),
     }
 }
 
 /// Watches a key, or all keys with a prefix.
 #[napi]
-pub fn watch(number: u32, key: Data, is_prefix: bool, stream: Address) -> Result<(), Failure> {
+pub fn watch(handle_id: u32, key: Data, is_prefix: bool, stream: CallId) -> Result<(), CodedError> {
     let key = Bytes::from(key);
-    with(number, |handle| {
-        let Handle { presence, mail, .. } = handle.clone();
-        keep(stream, handle, async move {
+    with_handle(handle_id, |handle| {
+        let Handle { presence, queue, .. } = handle.clone();
+        spawn_stream(stream, handle, async move {
             let mut watch = if is_prefix { presence.watch_prefix(key).await? } else { presence.watch(key).await? };
             drop(presence);
-            mail.put(stream, News::Answer(Piece::Nothing));
+            queue.push(stream, QueuedEvent::Reply(ReturnValue::Null));
             while let Some(event) = watch.recv().await {
-                mail.room().await;
-                mail.put(stream, News::Item(Piece::Text(change(&event).to_string())));
+                queue.wait_for_capacity().await;
+                queue.push(stream, QueuedEvent::Item(ReturnValue::Text(change_to_json(&event).to_string())));
             }
             Ok(())
         });
@@ -107,19 +109,19 @@ pub fn watch(number: u32, key: Data, is_prefix: bool, stream: Address) -> Result
     })
 }
 
-fn text(bytes: &Bytes) -> String {
+fn lossy_string(bytes: &Bytes) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-fn change(event: &WatchEvent) -> Value {
+fn change_to_json(event: &WatchEvent) -> Value {
     match event {
         WatchEvent::Change(Change { key, kind, shape, field, old, new, author, .. }) => json!({
-            "key": text(key),
+            "key": lossy_string(key),
             "kind": kind_name(*kind),
             "type": shape.to_string(),
-            "field": field.as_ref().map(text),
-            "old": old.as_ref().map(text),
-            "new": new.as_ref().map(text),
+            "field": field.as_ref().map(lossy_string),
+            "old": old.as_ref().map(lossy_string),
+            "new": new.as_ref().map(lossy_string),
             "node": author.as_ref().and_then(|author| author.node.as_ref()).map(NodeId::whole),
         }),
         WatchEvent::Gap { missed } => json!({ "missed": missed }),
@@ -133,13 +135,13 @@ fn kind_name(kind: ChangeKind) -> String {
 
 /// Tracks a session in a topic until the stream is ended.
 #[napi]
-pub fn track(number: u32, topic: Data, key: Data, meta: Data, stream: Address) -> Result<(), Failure> {
+pub fn track(handle_id: u32, topic: Data, key: Data, meta: Data, stream: CallId) -> Result<(), CodedError> {
     let [topic, key, meta] = [topic, key, meta].map(Bytes::from);
-    with(number, |handle| {
-        let Handle { presence, mail, .. } = handle.clone();
-        keep(stream, handle, async move {
-            let _seat: Tracked = presence.track(topic, key, meta).await?;
-            mail.put(stream, News::Answer(Piece::Nothing));
+    with_handle(handle_id, |handle| {
+        let Handle { presence, queue, .. } = handle.clone();
+        spawn_stream(stream, handle, async move {
+            let _tracked: Tracked = presence.track(topic, key, meta).await?;
+            queue.push(stream, QueuedEvent::Reply(ReturnValue::Null));
             std::future::pending().await
         });
         Ok(())
@@ -148,14 +150,14 @@ pub fn track(number: u32, topic: Data, key: Data, meta: Data, stream: Address) -
 
 /// Completes `call` with the sessions in a topic, as JSON.
 #[napi]
-pub fn presences(number: u32, topic: Data, call: Address) -> Result<(), Failure> {
+pub fn presences(handle_id: u32, topic: Data, call: CallId) -> Result<(), CodedError> {
     let topic = Bytes::from(topic);
-    with(number, |handle| {
-        let Handle { presence, mail, .. } = handle.clone();
-        handle.thread.spawn(async move {
+    with_handle(handle_id, |handle| {
+        let Handle { presence, queue, .. } = handle.clone();
+        handle.runtime.spawn(async move {
             let present = presence.presences(topic).await;
-            let answer = present.map(|present| Piece::Text(all(&present).to_string()));
-            mail.answer(call, answer.map_err(|error| failure(&error)));
+            let result = present.map(|present| ReturnValue::Text(sessions_to_json(&present).to_string()));
+            queue.complete(call, result.map_err(|error| command_error(&error)));
         });
         Ok(())
     })
@@ -163,24 +165,24 @@ pub fn presences(number: u32, topic: Data, call: Address) -> Result<(), Failure>
 
 /// Streams the joins and leaves in a topic.
 #[napi]
-pub fn watch_presences(number: u32, topic: Data, stream: Address) -> Result<(), Failure> {
+pub fn watch_presences(handle_id: u32, topic: Data, stream: CallId) -> Result<(), CodedError> {
     let topic = Bytes::from(topic);
-    with(number, |handle| {
-        let Handle { presence, mail, .. } = handle.clone();
-        keep(stream, handle, async move {
+    with_handle(handle_id, |handle| {
+        let Handle { presence, queue, .. } = handle.clone();
+        spawn_stream(stream, handle, async move {
             let mut diffs = presence.watch_presences(topic).await?;
             drop(presence);
-            mail.put(stream, News::Answer(Piece::Nothing));
+            queue.push(stream, QueuedEvent::Reply(ReturnValue::Null));
             while let Some(diff) = diffs.recv().await {
-                mail.room().await;
-                let names = |keys: &[Bytes]| keys.iter().map(text).collect::<Vec<_>>();
+                queue.wait_for_capacity().await;
+                let names = |keys: &[Bytes]| keys.iter().map(lossy_string).collect::<Vec<_>>();
                 let diff = json!({
                     "arrived": names(&diff.arrived),
                     "gone": names(&diff.gone),
-                    "joins": all(&diff.joins),
-                    "leaves": all(&diff.leaves),
+                    "joins": sessions_to_json(&diff.joins),
+                    "leaves": sessions_to_json(&diff.leaves),
                 });
-                mail.put(stream, News::Item(Piece::Text(diff.to_string())));
+                queue.push(stream, QueuedEvent::Item(ReturnValue::Text(diff.to_string())));
             }
             Ok(())
         });
@@ -189,22 +191,22 @@ pub fn watch_presences(number: u32, topic: Data, stream: Address) -> Result<(), 
 }
 
 /// Converts sessions to JSON, grouped by key.
-fn all(present: &Presences) -> Value {
+fn sessions_to_json(present: &Presences) -> Value {
     let sessions = present.iter().map(|(key, sessions)| {
         let sessions = sessions.iter().map(|session| {
             json!({
                 "reference": session.reference.to_string(),
                 "node": session.node.as_ref().map(NodeId::whole),
-                "meta": text(&session.meta),
+                "meta": lossy_string(&session.meta),
             })
         });
-        (text(key), sessions.collect())
+        (lossy_string(key), sessions.collect())
     });
     Value::Object(sessions.collect())
 }
 
 /// Aborts all streams when this JavaScript thread exits.
-pub(crate) fn end_all() {
+pub(crate) fn abort_all() {
     STREAMS.with_borrow(|streams| streams.values().for_each(AbortHandle::abort));
-    empty(&STREAMS);
+    clear(&STREAMS);
 }

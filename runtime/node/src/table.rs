@@ -11,7 +11,7 @@ use std::thread::LocalKey;
 pub(crate) type Table<T> = RefCell<ManuallyDrop<T>>;
 
 /// Drops the contents of one of this thread's tables.
-pub(crate) fn empty<T: Default>(table: &'static LocalKey<Table<T>>) {
+pub(crate) fn clear<T: Default>(table: &'static LocalKey<Table<T>>) {
     // Drop outside the borrow, because a destructor may access the table.
     let all = table.with_borrow_mut(|table| take(&mut **table));
     drop(all);

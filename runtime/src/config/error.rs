@@ -47,7 +47,7 @@ pub enum ConfigError {
         advice: Advice,
     },
     /// A setting has an invalid value.
-    #[error("{}setting `{key}` is {given}, but must be {allowed}", place(.at.as_ref()))]
+    #[error("{}setting `{key}` is {given}, but must be {allowed}", location_prefix(.at.as_ref()))]
     BadValue {
         /// Where the value came from; `None` when it was set in code.
         at: Option<Source>,
@@ -106,7 +106,7 @@ impl From<headcount_cluster::ConfigError> for ConfigError {
 }
 
 /// The location prefix of an error message.
-fn place(at: Option<&Source>) -> String {
+fn location_prefix(at: Option<&Source>) -> String {
     at.map(|source| format!("{source}: ")).unwrap_or_default()
 }
 
@@ -124,9 +124,9 @@ impl Advice {
     /// Suggests the closest of `names` if it is within a plausible edit distance, and otherwise all of them.
     pub(super) fn for_name(given: &str, names: impl IntoIterator<Item = String>) -> Self {
         let names: Vec<String> = names.into_iter().collect();
-        let nearness = |name: &String| strsim::damerau_levenshtein(given, name);
-        match names.iter().min_by_key(|name| nearness(name)) {
-            Some(name) if nearness(name) <= name.len().max(3) / 3 => Self::Nearest(name.clone()),
+        let distance = |name: &String| strsim::damerau_levenshtein(given, name);
+        match names.iter().min_by_key(|name| distance(name)) {
+            Some(name) if distance(name) <= name.len().max(3) / 3 => Self::Nearest(name.clone()),
             _ => Self::OneOf(names),
         }
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use headcount_cluster::{ClusterKey, KeyError, Keyring, NodeId};
 
 /// How often the file is polled.
-const PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reads the keys.
 pub(super) fn read(file: &str) -> Result<Vec<ClusterKey>, String> {
@@ -17,7 +17,7 @@ pub(super) fn read(file: &str) -> Result<Vec<ClusterKey>, String> {
     let text = super::encoding::decode(&bytes).ok_or("which is neither UTF-8 nor UTF-16 with a byte-order mark")?;
     let lines = (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
     let keys = lines.map(|(number, line)| {
-        let why = |error: KeyError| super::pasted::trace_in(line).unwrap_or_else(|| error.to_string());
+        let why = |error: KeyError| super::paste_artifacts::describe(line).unwrap_or_else(|| error.to_string());
         line.parse().map_err(|error| format!("in which line {number} is not a valid key ({})", why(error)))
     });
     keys.collect()
@@ -25,17 +25,17 @@ pub(super) fn read(file: &str) -> Result<Vec<ClusterKey>, String> {
 
 /// Polls the file and replaces the keys in the keyring whenever it changes.
 #[allow(clippy::disallowed_methods)] // simulations have no key file
-pub(crate) async fn follow(node: NodeId, file: String, keyring: Arc<Keyring>) {
-    let mut told = read(&file);
+pub(crate) async fn watch_file(node: NodeId, file: String, keyring: Arc<Keyring>) {
+    let mut previous = read(&file);
     warn_if_public(&node, &file);
     loop {
-        tokio::time::sleep(PAUSE).await;
-        let again = file.clone();
-        let Ok(now) = tokio::task::spawn_blocking(move || read(&again)).await else { return };
-        if now == told {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let path = file.clone();
+        let Ok(current) = tokio::task::spawn_blocking(move || read(&path)).await else { return };
+        if current == previous {
             continue;
         }
-        match now.clone().and_then(|keys| keyring.replace(keys).map_err(|error| error.to_string())) {
+        match current.clone().and_then(|keys| keyring.replace(keys).map_err(|error| error.to_string())) {
             Ok(()) => tracing::info!(
                 %node,
                 file,
@@ -46,14 +46,14 @@ pub(crate) async fn follow(node: NodeId, file: String, keyring: Arc<Keyring>) {
             Err(why) => tracing::warn!(%node, file, "this node keeps its current keys: it cannot use {file:?}, {why}"),
         }
         warn_if_public(&node, &file);
-        told = now;
+        previous = current;
     }
 }
 
 #[cfg_attr(not(unix), allow(unused_variables))]
 fn warn_if_public(node: &NodeId, file: &str) {
     #[cfg(unix)]
-    if std::fs::metadata(file).is_ok_and(|about| std::os::unix::fs::MetadataExt::mode(&about) & 0o004 != 0) {
+    if std::fs::metadata(file).is_ok_and(|metadata| std::os::unix::fs::MetadataExt::mode(&metadata) & 0o004 != 0) {
         tracing::warn!(%node, file, "the mode of {file:?} lets all users of this machine read the keys; fix it with \
             `chmod o-r`");
     }

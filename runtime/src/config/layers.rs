@@ -11,10 +11,10 @@ use toml::de::{DeTable, DeValue};
 
 use super::error::{Advice, ConfigError, Source};
 use super::setting::{SETTINGS, Setting, VARIABLE_PREFIX, Value};
-use super::{Config, encoding, pasted};
+use super::{Config, encoding, paste_artifacts};
 
 /// Variables with the `HEADCOUNT_` prefix that belong to the CLI and are not settings.
-const PROGRAM_VARIABLES: [&str; 3] = ["HEADCOUNT_CONFIG", "HEADCOUNT_LOG", "HEADCOUNT_IMPORT_FROM"];
+const CLI_VARIABLES: [&str; 3] = ["HEADCOUNT_CONFIG", "HEADCOUNT_LOG", "HEADCOUNT_IMPORT_FROM"];
 
 /// Builds a configuration from layers, each of which overrides the previous ones.
 ///
@@ -65,14 +65,14 @@ impl Layers {
         let at = |offset: usize| Source::File { path: path.to_owned(), line: line_of(text, offset) };
         let table = DeTable::parse(text).map_err(|error| {
             let offset = error.span().map_or(text.len(), |span| span.start);
-            let pasted = text.lines().nth(line_of(text, offset) - 1).and_then(pasted::trace_in);
+            let pasted = text.lines().nth(line_of(text, offset) - 1).and_then(paste_artifacts::describe);
             ConfigError::NotToml { at: at(offset), message: pasted.unwrap_or_else(|| error.message().to_owned()) }
         })?;
         for entry in entries(table.get_ref()) {
             let setting = SETTINGS.iter().find(|setting| setting.key == entry.key);
             let source = at(entry.offset);
             match setting {
-                Some(setting) => self.put(setting, &entry.value, source)?,
+                Some(setting) => self.apply(setting, &entry.value, source)?,
                 None => return Err(unknown_key(entry.key, source)),
             }
         }
@@ -89,21 +89,21 @@ impl Layers {
     ) -> Result<Self, ConfigError> {
         for (name, value) in variables {
             let Some(name) = name.to_str().filter(|name| name.starts_with(VARIABLE_PREFIX)) else { continue };
-            if PROGRAM_VARIABLES.contains(&name) {
+            if CLI_VARIABLES.contains(&name) {
                 continue;
             }
             let Some(setting) = SETTINGS.iter().find(|setting| setting.variable() == name) else {
-                let names = SETTINGS.iter().map(Setting::variable).chain(PROGRAM_VARIABLES.map(str::to_owned));
+                let names = SETTINGS.iter().map(Setting::variable).chain(CLI_VARIABLES.map(str::to_owned));
                 return Err(ConfigError::UnknownVariable {
                     variable: name.to_owned(),
                     advice: Advice::for_name(name, names),
                 });
             };
             let value = match value.into_string() {
-                Ok(text) => Value::Words(text),
+                Ok(text) => Value::Untyped(text),
                 Err(_) => Value::Other("not UTF-8".to_owned()),
             };
-            self.put(setting, &value, Source::Variable(name.to_owned()))?;
+            self.apply(setting, &value, Source::Variable(name.to_owned()))?;
         }
         Ok(self)
     }
@@ -122,7 +122,7 @@ impl Layers {
             panic!("the flag {flag} does not match any setting");
         };
         if let Some(value) = value {
-            self.put(setting, &Value::Words(value.to_owned()), Source::Flag(flag.to_owned()))?;
+            self.apply(setting, &Value::Untyped(value.to_owned()), Source::Flag(flag.to_owned()))?;
         }
         Ok(self)
     }
@@ -141,7 +141,7 @@ impl Layers {
         }
     }
 
-    fn put(&mut self, setting: &Setting, value: &Value, source: Source) -> Result<(), ConfigError> {
+    fn apply(&mut self, setting: &Setting, value: &Value, source: Source) -> Result<(), ConfigError> {
         setting.set(&mut self.config, value).map_err(|error| error.at_source(Some(&source)))?;
         self.sources.insert(setting.key, source);
         Ok(())
@@ -157,26 +157,26 @@ fn unknown_key(key: String, at: Source) -> ConfigError {
 }
 
 /// One entry of a file: its key (dotted if it is in a table), its value and the key's byte offset.
-struct Entry {
+struct TomlEntry {
     key: String,
     value: Value,
     offset: usize,
 }
 
 /// The entries in file order, so that the first error in the file is the one reported.
-fn entries(table: &DeTable<'_>) -> Vec<Entry> {
+fn entries(table: &DeTable<'_>) -> Vec<TomlEntry> {
     let mut found = Vec::new();
     collect(table, "", &mut found);
     found.sort_by_key(|entry| entry.offset);
     found
 }
 
-fn collect(table: &DeTable<'_>, prefix: &str, found: &mut Vec<Entry>) {
+fn collect(table: &DeTable<'_>, prefix: &str, found: &mut Vec<TomlEntry>) {
     for (key, value) in table {
         let dotted = format!("{prefix}{}", key.get_ref());
         match value.get_ref() {
             DeValue::Table(inner) if is_table(&dotted) => collect(inner, &format!("{dotted}."), found),
-            other => found.push(Entry { key: dotted, value: plain(other), offset: key.span().start }),
+            other => found.push(TomlEntry { key: dotted, value: convert_value(other), offset: key.span().start }),
         }
     }
 }
@@ -186,7 +186,7 @@ fn is_table(key: &str) -> bool {
     SETTINGS.iter().any(|setting| setting.key.strip_prefix(key).is_some_and(|rest| rest.starts_with('.')))
 }
 
-fn plain(value: &DeValue<'_>) -> Value {
+fn convert_value(value: &DeValue<'_>) -> Value {
     match value {
         DeValue::String(text) => Value::Text(text.clone().into_owned()),
         DeValue::Integer(number) => match i64::from_str_radix(number.as_str(), number.radix()) {
@@ -276,8 +276,8 @@ mod tests {
             ("colour = 1", "h.toml, line 1: there is no setting `colour`; expected one of name, cluster, listen, "),
         ];
         for (text, expected) in table {
-            let told = from_text(text).unwrap_err().to_string();
-            assert!(told.starts_with(expected), "{told}");
+            let message = from_text(text).unwrap_err().to_string();
+            assert!(message.starts_with(expected), "{message}");
         }
     }
 
@@ -310,15 +310,15 @@ mod tests {
             ("name = \"a\"\nlisten = ", "h.toml, line 2: "),
         ];
         for (text, expected) in table {
-            let told = from_text(text).unwrap_err().to_string();
-            assert!(told.starts_with(expected), "{text:?}: {told}");
+            let message = from_text(text).unwrap_err().to_string();
+            assert!(message.starts_with(expected), "{text:?}: {message}");
         }
     }
 
     #[test]
     fn a_missing_file_is_reported_by_name() {
-        let told = Layers::new().file("no-such-file.toml").unwrap_err().to_string();
-        assert!(told.starts_with("cannot read the configuration file no-such-file.toml: "), "{told}");
+        let message = Layers::new().file("no-such-file.toml").unwrap_err().to_string();
+        assert!(message.starts_with("cannot read the configuration file no-such-file.toml: "), "{message}");
     }
 
     #[test]
@@ -330,11 +330,11 @@ mod tests {
         let config = Layers::new().file(&file).unwrap().finish().unwrap();
         assert_eq!((config.name.as_deref(), config.cluster.as_str()), (Some("a"), "arena"));
         std::fs::write(&file, b"cluster = \"caf\xe9\"").unwrap();
-        let told = Layers::new().file(&file).unwrap_err().to_string();
+        let message = Layers::new().file(&file).unwrap_err().to_string();
         let path = file.display();
         let expected =
             format!("cannot read the configuration file {path}: its encoding is not UTF-8; save the file as UTF-8");
-        assert_eq!(told, expected);
+        assert_eq!(message, expected);
     }
 
     #[test]
@@ -357,26 +357,28 @@ mod tests {
 
     #[test]
     fn an_unknown_variable_is_reported_with_the_nearest_name() {
-        let told = from_environment(&[("HEADCOUNT_SEED", "a:1")]).unwrap_err().to_string();
-        assert_eq!(told, "environment: there is no variable `HEADCOUNT_SEED`; did you mean `HEADCOUNT_SEEDS`?");
+        let message = from_environment(&[("HEADCOUNT_SEED", "a:1")]).unwrap_err().to_string();
+        assert_eq!(message, "environment: there is no variable `HEADCOUNT_SEED`; did you mean `HEADCOUNT_SEEDS`?");
     }
 
     #[test]
     fn an_empty_keys_variable_is_an_error() {
         for keys in ["", " "] {
-            let told = from_environment(&[("HEADCOUNT_KEYS", keys)]).unwrap_err().to_string();
-            assert!(told.starts_with("HEADCOUNT_KEYS: setting `keys` is empty"), "{told}");
+            let message = from_environment(&[("HEADCOUNT_KEYS", keys)]).unwrap_err().to_string();
+            assert!(message.starts_with("HEADCOUNT_KEYS: setting `keys` is empty"), "{message}");
         }
     }
 
     #[test]
     fn an_error_in_final_validation_names_the_source_of_the_value() {
-        let told = from_environment(&[("HEADCOUNT_DETECTION_TIME", "1ms")]).unwrap_err().to_string();
+        let message = from_environment(&[("HEADCOUNT_DETECTION_TIME", "1ms")]).unwrap_err().to_string();
         assert!(
-            told.starts_with("HEADCOUNT_DETECTION_TIME: setting `detection_time` is 1ms, but must be 400ms to 20s")
+            message.starts_with("HEADCOUNT_DETECTION_TIME: setting `detection_time` is 1ms, but must be 400ms to 20s")
         );
-        let told = Layers::new().flag("--listen", Some("nonsense")).unwrap().finish().unwrap_err().to_string();
-        assert!(told.starts_with("--listen: setting `listen` is \"nonsense\", but must be an IP address with a port"));
+        let message = Layers::new().flag("--listen", Some("nonsense")).unwrap().finish().unwrap_err().to_string();
+        assert!(
+            message.starts_with("--listen: setting `listen` is \"nonsense\", but must be an IP address with a port")
+        );
     }
 
     #[test]
@@ -402,7 +404,7 @@ mod tests {
     fn a_variable_that_is_not_utf_8_is_an_error() {
         use std::os::unix::ffi::OsStringExt as _;
         let value = OsString::from_vec(vec![0xff]);
-        let told = Layers::new().environment([("HEADCOUNT_NAME".into(), value)]).unwrap_err().to_string();
-        assert_eq!(told, "HEADCOUNT_NAME: setting `name` is not UTF-8, but must be a string");
+        let message = Layers::new().environment([("HEADCOUNT_NAME".into(), value)]).unwrap_err().to_string();
+        assert_eq!(message, "HEADCOUNT_NAME: setting `name` is not UTF-8, but must be a string");
     }
 }

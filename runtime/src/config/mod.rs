@@ -12,7 +12,7 @@ mod encoding;
 mod error;
 pub(crate) mod keys;
 mod layers;
-mod pasted;
+mod paste_artifacts;
 mod redis;
 mod resp;
 mod setting;
@@ -153,8 +153,8 @@ impl Config {
     pub fn cluster_config(&self) -> Result<ClusterConfig, ConfigError> {
         setting::check_ranges(self)?;
         self.voter_ids()?;
-        let (listen, spare_ports) = self.local_range("listen", &self.listen)?;
-        let advertise = self.advertised(listen, spare_ports)?;
+        let (listen, spare_ports) = self.listen_range("listen", &self.listen)?;
+        let advertise = self.advertise_addr(listen, spare_ports)?;
         self.http_addrs()?;
         self.resp_addrs()?;
         self.check_data_dir(listen)?;
@@ -163,7 +163,7 @@ impl Config {
         cluster.is_named_by_port = spare_ports > 0 || self.name.is_none() && advertise.port() == 0;
         cluster.spare_ports = spare_ports;
         cluster.cluster.clone_from(&self.cluster);
-        cluster.alike = self.alike();
+        cluster.alike = self.shared_settings();
         cluster.keyring = self.keyring()?;
         let is_exposed = !listen.ip().is_loopback() || !advertise.ip().is_loopback();
         let needs_key = cluster.keyring.as_ref().is_some_and(|keyring| keyring.mode() == KeyMode::Require);
@@ -221,7 +221,7 @@ impl Config {
     /// The candidate addresses of the HTTP server, which binds the first free one. Empty if it is disabled.
     pub(crate) fn http_addrs(&self) -> Result<Vec<SocketAddr>, ConfigError> {
         let Some(text) = &self.http else { return Ok(Vec::new()) };
-        let (addr, spare_ports) = self.local_range("http", text)?;
+        let (addr, spare_ports) = self.listen_range("http", text)?;
         let token = self.http_token.as_ref().map(String::len);
         if token.is_some_and(|bytes| bytes < MIN_TOKEN_BYTES) {
             return Err(ConfigError::bad_value("http_token", "shorter", format!("at least {MIN_TOKEN_BYTES} bytes")));
@@ -237,7 +237,7 @@ impl Config {
                 "unset, because this binary was built without the feature `http`",
             ));
         }
-        Ok(ports::each(addr, spare_ports).collect())
+        Ok(ports::addrs(addr, spare_ports).collect())
     }
 
     /// Checks that the node has a stable name that is valid as a directory name, since it finds its data by that name.
@@ -275,12 +275,12 @@ impl Config {
 
     /// The settings that must match on all nodes. Otherwise nodes would count majorities and detect failures
     /// differently.
-    fn alike(&self) -> BTreeMap<String, String> {
-        let alike = [
+    fn shared_settings(&self) -> BTreeMap<String, String> {
+        let settings = [
             ("gossip_interval", format!("{:?}", self.gossip_interval)),
             ("home_requires", self.home_requires.to_string()),
         ];
-        alike.map(|(setting, value)| (setting.to_owned(), value)).into()
+        settings.map(|(setting, value)| (setting.to_owned(), value)).into()
     }
 
     /// Returns the limits of the presence layer.
@@ -319,7 +319,7 @@ impl Config {
             None => Ok(()),
             Some(url) => Err(ConfigError::bad_value(
                 "backend",
-                redis::without_secrets(url),
+                redis::redact_url(url),
                 "unset for a cluster node; use `NodeBuilder::redis` to start a node on the Redis backend",
             )),
         }
@@ -327,28 +327,28 @@ impl Config {
 
     /// Returns the keys of the settings that differ from their defaults but have no effect with a Redis backend.
     pub fn idle_over_redis(&self) -> Vec<&'static str> {
-        let idle = Self::default();
+        let defaults = Self::default();
         let changed = [
-            ("cluster", self.cluster != idle.cluster),
-            ("keys", self.keys != idle.keys),
-            ("keys_file", self.keys_file != idle.keys_file),
-            ("key_mode", self.key_mode != idle.key_mode),
-            ("require_key", self.require_key != idle.require_key),
-            ("listen", self.listen != idle.listen),
-            ("http", self.http != idle.http),
-            ("http_token", self.http_token != idle.http_token),
-            ("advertise", self.advertise != idle.advertise),
-            ("seeds", self.seeds != idle.seeds),
-            ("join_timeout", self.join_timeout != idle.join_timeout),
-            ("require_join", self.require_join != idle.require_join),
-            ("fleet_size", self.fleet_size != idle.fleet_size),
-            ("data_dir", self.data_dir != idle.data_dir),
-            ("gossip_interval", self.gossip_interval != idle.gossip_interval),
-            ("detection_time", self.detection_time != idle.detection_time),
-            ("grace", self.grace != idle.grace),
-            ("home_requires", self.home_requires != idle.home_requires),
-            ("voters", self.voters != idle.voters),
-            ("resp.*", self.resp != idle.resp),
+            ("cluster", self.cluster != defaults.cluster),
+            ("keys", self.keys != defaults.keys),
+            ("keys_file", self.keys_file != defaults.keys_file),
+            ("key_mode", self.key_mode != defaults.key_mode),
+            ("require_key", self.require_key != defaults.require_key),
+            ("listen", self.listen != defaults.listen),
+            ("http", self.http != defaults.http),
+            ("http_token", self.http_token != defaults.http_token),
+            ("advertise", self.advertise != defaults.advertise),
+            ("seeds", self.seeds != defaults.seeds),
+            ("join_timeout", self.join_timeout != defaults.join_timeout),
+            ("require_join", self.require_join != defaults.require_join),
+            ("fleet_size", self.fleet_size != defaults.fleet_size),
+            ("data_dir", self.data_dir != defaults.data_dir),
+            ("gossip_interval", self.gossip_interval != defaults.gossip_interval),
+            ("detection_time", self.detection_time != defaults.detection_time),
+            ("grace", self.grace != defaults.grace),
+            ("home_requires", self.home_requires != defaults.home_requires),
+            ("voters", self.voters != defaults.voters),
+            ("resp.*", self.resp != defaults.resp),
         ];
         changed.into_iter().filter(|(_, changed)| *changed).map(|(key, _)| key).collect()
     }
@@ -381,17 +381,17 @@ impl Config {
     pub fn idle_of_redis(&self) -> Vec<&'static str> {
         let RedisConfig { url, host, port, unix_socket, database, user, password, tls, .. } = &self.redis;
         let is_described = url.as_deref() == Some(DESCRIBED);
-        let names_somebody = url.as_ref().is_none_or(|url| url.contains('@'));
+        let has_credentials = url.as_ref().is_none_or(|url| url.contains('@'));
         let set = [
             ("redis.host", host.is_some() && !is_described),
             ("redis.port", port.is_some() && !is_described),
             ("redis.unix_socket", unix_socket.is_some() && !is_described),
             ("redis.database", database.is_some() && !is_described),
             ("redis.tls", *tls && !is_described),
-            ("redis.user", user.is_some() && names_somebody),
-            ("redis.password", password.is_some() && names_somebody),
+            ("redis.user", user.is_some() && has_credentials),
+            ("redis.password", password.is_some() && has_credentials),
         ];
-        set.into_iter().filter(|(_, idle)| *idle).map(|(key, _)| key).collect()
+        set.into_iter().filter(|(_, is_unused)| *is_unused).map(|(key, _)| key).collect()
     }
 
     /// Returns connection options for the Redis at `url`, regardless of `backend`. All Redis settings apply except the
@@ -417,27 +417,29 @@ impl Config {
     }
 
     /// The name of a node with a Redis backend. It has no port, and in a container no unique process id, to distinguish
-    /// it from other nodes on its host, so the default name includes the random number `drawn`.
+    /// it from other nodes on its host, so the default name includes the random number `random`.
     #[cfg(feature = "redis")]
-    pub(crate) fn name_over_redis(&self, drawn: u32) -> Result<NodeId, ConfigError> {
-        self.name_or(&format!(":{drawn:08x}"))
+    pub(crate) fn redis_node_name(&self, random: u32) -> Result<NodeId, ConfigError> {
+        self.name_or_default(&format!(":{random:08x}"))
     }
 
     /// Parses a listen address or port range. `0.0.0.0` means all addresses, so it becomes `[::]` if the advertised
     /// address is IPv6. The same settings then work for both IPv4 and IPv6 pods.
-    fn local_range(&self, key: &'static str, text: &str) -> Result<(SocketAddr, u16), ConfigError> {
-        let (mut addr, spare_ports) = range(key, text)?;
-        if addr.ip().is_unspecified() && self.advertise.as_deref().and_then(address).is_some_and(|at| at.is_ipv6()) {
+    fn listen_range(&self, key: &'static str, text: &str) -> Result<(SocketAddr, u16), ConfigError> {
+        let (mut addr, spare_ports) = parse_range(key, text)?;
+        if addr.ip().is_unspecified()
+            && self.advertise.as_deref().and_then(parse_address).is_some_and(|at| at.is_ipv6())
+        {
             addr.set_ip(Ipv6Addr::UNSPECIFIED.into());
         }
         Ok((addr, spare_ports))
     }
 
     /// The address at which other nodes reach this one. Port 0 stands for the port that the node will bind.
-    fn advertised(&self, listen: SocketAddr, spare_ports: u16) -> Result<SocketAddr, ConfigError> {
+    fn advertise_addr(&self, listen: SocketAddr, spare_ports: u16) -> Result<SocketAddr, ConfigError> {
         match &self.advertise {
             Some(text) => {
-address(text).ok_or_else(|| {
+parse_address(text).ok_or_else(|| {
                     ConfigError::bad_value(
                         "advertise",
                         format!("{text:?}"),
@@ -456,15 +458,15 @@ address(text).ok_or_else(|| {
     }
 
     fn node_id(&self, advertise: SocketAddr) -> Result<NodeId, ConfigError> {
-        let mark = if advertise.port() == 0 { String::new() } else { format!(":{}", advertise.port()) };
-        self.name_or(&mark)
+        let suffix = if advertise.port() == 0 { String::new() } else { format!(":{}", advertise.port()) };
+        self.name_or_default(&suffix)
     }
 
-    /// The configured name, or else the host name followed by `mark`, which distinguishes nodes on the same host.
-    fn name_or(&self, mark: &str) -> Result<NodeId, ConfigError> {
+    /// The configured name, or else the host name followed by `suffix`, which distinguishes nodes on the same host.
+    fn name_or_default(&self, suffix: &str) -> Result<NodeId, ConfigError> {
         let name = match &self.name {
             Some(name) => name.clone(),
-            None => default_name(&gethostname::gethostname().to_string_lossy(), mark),
+            None => default_name(&gethostname::gethostname().to_string_lossy(), suffix),
         };
         NodeId::new(&name).map_err(|_| ConfigError::bad_name(&name))
     }
@@ -474,12 +476,12 @@ address(text).ok_or_else(|| {
     /// value chosen by measurement.
     fn set_detection(&self, cluster: &mut ClusterConfig) -> Result<(), ConfigError> {
         let gossip = self.gossip_interval;
-        let (least, most) = (gossip * 2, gossip * 100);
-        if self.detection_time < least || self.detection_time > most {
+        let (min, max) = (gossip * 2, gossip * 100);
+        if self.detection_time < min || self.detection_time > max {
             return Err(ConfigError::bad_value(
                 "detection_time",
                 format!("{:?}", self.detection_time),
-                format!("{least:?} to {most:?}: 2 to 100 gossip intervals of {gossip:?}"),
+                format!("{min:?} to {max:?}: 2 to 100 gossip intervals of {gossip:?}"),
             ));
         }
         cluster.gossip_interval = gossip;
@@ -493,13 +495,13 @@ address(text).ok_or_else(|| {
 }
 
 /// Parses an IP address with an optional port, which defaults to 0.
-fn address(text: &str) -> Option<SocketAddr> {
+fn parse_address(text: &str) -> Option<SocketAddr> {
     let ip = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
     text.parse().or_else(|_| ip.parse().map(|ip| SocketAddr::new(ip, 0))).ok()
 }
 
 /// Parses an address with a port or port range. Returns the first address and the number of additional ports.
-fn range(key: &'static str, text: &str) -> Result<(SocketAddr, u16), ConfigError> {
+fn parse_range(key: &'static str, text: &str) -> Result<(SocketAddr, u16), ConfigError> {
     let range = ports::split(text).and_then(|(first, spare)| Some((first.parse().ok()?, spare)));
     range.ok_or_else(|| {
         let allowed = format!(
@@ -510,17 +512,17 @@ fn range(key: &'static str, text: &str) -> Result<(SocketAddr, u16), ConfigError
     })
 }
 
-/// Builds a valid node name from the host name and a suffix (`mark`) such as `:7946`. It uses the first label of the
+/// Builds a valid node name from the host name and a suffix (`suffix`) such as `:7946`. It uses the first label of the
 /// host name, and keeps the end of a long label, because orchestrators put the unique part there. If the suffix is
 /// empty, it leaves room for a port.
-fn default_name(host: &str, mark: &str) -> String {
+fn default_name(host: &str, suffix: &str) -> String {
     let label = host.split('.').next().unwrap_or_default();
-    let fits = |c: char| if c.is_ascii_alphanumeric() || matches!(c, '_' | '-') { c } else { '-' };
-    let label: Vec<char> = label.chars().map(fits).collect();
-    let room = headcount_cluster::id::MAX_NODE_ID_BYTES - if mark.is_empty() { ":65535" } else { mark }.len();
-    let end: String = label[label.len().saturating_sub(room)..].iter().collect();
+    let sanitize = |c: char| if c.is_ascii_alphanumeric() || matches!(c, '_' | '-') { c } else { '-' };
+    let label: Vec<char> = label.chars().map(sanitize).collect();
+    let max_bytes = headcount_cluster::id::MAX_NODE_ID_BYTES - if suffix.is_empty() { ":65535" } else { suffix }.len();
+    let end: String = label[label.len().saturating_sub(max_bytes)..].iter().collect();
     let host = if end.is_empty() { "node" } else { &end };
-    format!("{host}{mark}")
+    format!("{host}{suffix}")
 }
 
 #[cfg(test)]
@@ -653,7 +655,7 @@ mod tests {
             let mut config = Config::default();
             break_it(&mut config);
             match config.cluster_config() {
-                Err(ConfigError::BadValue { key: told, .. }) => assert_eq!(told, key),
+                Err(ConfigError::BadValue { key: reported, .. }) => assert_eq!(reported, key),
                 other => panic!("{key}: {other:?}"),
             }
         }

@@ -67,7 +67,7 @@ impl Default for RedisConfig {
 impl fmt::Debug for RedisConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RedisConfig")
-            .field("url", &self.url.as_deref().map(without_secrets))
+            .field("url", &self.url.as_deref().map(redact_url))
             .field("host", &self.host)
             .field("port", &self.port)
             .field("unix_socket", &self.unix_socket)
@@ -89,12 +89,12 @@ impl fmt::Debug for RedisConfig {
 pub const DESCRIBED: &str = "redis:";
 
 /// Whether `text` begins with a Redis URL scheme.
-pub(super) fn is_address(text: &str) -> bool {
+pub(super) fn is_redis_url(text: &str) -> bool {
     ["redis://", "rediss://", "unix://", "redis+unix://"].iter().any(|scheme| text.starts_with(scheme))
 }
 
 /// Returns the URL with its user name and password redacted.
-pub(super) fn without_secrets(url: &str) -> String {
+pub(super) fn redact_url(url: &str) -> String {
     let Some((before, host)) = url.rsplit_once('@') else { return url.to_owned() };
     let scheme = before.split_once("://").map(|(scheme, _)| format!("{scheme}://")).unwrap_or_default();
     format!("{scheme}..@{host}")
@@ -110,7 +110,7 @@ mod tests {
         let config = RedisConfig { url, password, ..RedisConfig::default() };
         let shown = format!("{config:?}");
         assert!(shown.contains("rediss://..@host:1/0") && !shown.contains("secret"), "{shown}");
-        assert_eq!(without_secrets("secret@host"), "..@host");
-        assert_eq!(without_secrets("redis://host"), "redis://host");
+        assert_eq!(redact_url("secret@host"), "..@host");
+        assert_eq!(redact_url("redis://host"), "redis://host");
     }
 }

@@ -71,7 +71,7 @@ impl fmt::Debug for RespConfig {
 }
 
 impl RespConfig {
-    pub(crate) fn is_on(&self) -> bool {
+    pub(crate) fn is_enabled(&self) -> bool {
         self.listen.is_some() || self.unix_socket.is_some()
     }
 
@@ -93,7 +93,7 @@ impl RespConfig {
             }
             (Some(_), None, _) => ("resp.tls_certificate", "set alone", "set together with `resp.tls_key`"),
             (None, Some(_), _) => ("resp.tls_key", "set alone", "set together with `resp.tls_certificate`"),
-            _ if self.is_on() && cfg!(not(feature = "resp")) => (
+            _ if self.is_enabled() && cfg!(not(feature = "resp")) => (
                 if self.listen.is_some() { "resp.listen" } else { "resp.unix_socket" },
                 "set",
                 "unset, because this binary was built without the feature `resp`",
@@ -109,12 +109,12 @@ impl Config {
     pub(crate) fn resp_addrs(&self) -> Result<Vec<SocketAddr>, ConfigError> {
         self.resp.check()?;
         let Some(text) = &self.resp.listen else { return Ok(Vec::new()) };
-        let (addr, spare_ports) = self.local_range("resp.listen", text)?;
+        let (addr, spare_ports) = self.listen_range("resp.listen", text)?;
         if !addr.ip().is_loopback() && self.resp.logins("").next().is_none() {
             let given = format!("{addr}, while no password is set");
             let allowed = "a loopback address, unless `resp.password` or `resp.users` is set";
             return Err(ConfigError::bad_value("resp.listen", given, allowed));
         }
-        Ok(ports::each(addr, spare_ports).collect())
+        Ok(ports::addrs(addr, spare_ports).collect())
     }
 }

@@ -10,11 +10,11 @@ use std::time::Duration;
 use headcount_presence::{Error, Presence as _, TryAgain};
 use tokio::time::{sleep, timeout};
 
-use crate::game::lease::renewal::Term;
-use crate::game::lease::{RETRY_BACKOFF, Site, at_once};
+use crate::game::lease::renewal::LeaseTerm;
+use crate::game::lease::{NodeServices, RETRY_BACKOFF, expect_ready};
 
 /// How long an attempt with an unknown outcome may still turn out to have acquired the lock.
-const LATE_OUTCOME: Duration = Duration::from_mins(1);
+const LATE_OUTCOME_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A cluster-wide lock, held until this value is dropped or the node is gone.
 ///
@@ -47,19 +47,19 @@ const LATE_OUTCOME: Duration = Duration::from_mins(1);
 /// ```
 #[must_use = "the lock is released when this is dropped"]
 pub struct Lock {
-    site: Arc<Site>,
-    term: Arc<Term>,
+    services: Arc<NodeServices>,
+    term: Arc<LeaseTerm>,
     key: String,
     value: String,
     /// Whether the home node has reported the outcome of the attempt.
-    is_answered: bool,
+    is_outcome_known: bool,
 }
 
 impl Lock {
-    pub(crate) async fn wait_for(site: &Arc<Site>, name: &str) -> Result<Self, Error> {
+    pub(crate) async fn acquire(services: &Arc<NodeServices>, name: &str) -> Result<Self, Error> {
         let mut backoff = RETRY_BACKOFF;
         loop {
-            match Self::try_for(site, name).await {
+            match Self::try_acquire(services, name).await {
                 Ok(Some(lock)) => return Ok(lock),
                 Ok(None) | Err(Error::TryAgain(_) | Error::OutcomeUnknown | Error::NotConfirmed { .. }) => {
                     sleep(backoff.next_span()).await;
@@ -69,27 +69,28 @@ impl Lock {
         }
     }
 
-    pub(crate) async fn try_for(site: &Arc<Site>, name: &str) -> Result<Option<Self>, Error> {
-        let term = timeout(site.exchange.limits().home_wait, term_of(site)).await;
+    pub(crate) async fn try_acquire(services: &Arc<NodeServices>, name: &str) -> Result<Option<Self>, Error> {
+        let term = timeout(services.dispatcher.limits().home_wait, wait_for_term(services)).await;
         let term = term.unwrap_or(Err(Error::TryAgain(TryAgain::NoAnswer)))?;
         let key = format!("headcount:lock:1:{name}");
-        let old = at_once(site.presence.get(&key))?;
+        let old = expect_ready(services.presence.get(&key))?;
         if let Some(old) = old.as_deref().map(String::from_utf8_lossy)
-            && !site.has_ended(old.split(' ').next().unwrap_or_default()).await?
+            && !services.has_term_ended(old.split(' ').next().unwrap_or_default()).await?
         {
             return Ok(None);
         }
-        let value = format!("{} {} {}", term.name, site.token(), site.me.as_str());
+        let value = format!("{} {} {}", term.name, services.unique_token(), services.me.as_str());
         // Create the guard first, so that it releases the lock if the caller cancels this future.
-        let mut lock = Self { site: Arc::clone(site), term, key, value, is_answered: false };
-        let is_taken = site.presence.compare_and_set(&lock.key, old.as_deref(), Some(lock.value.as_bytes())).await?;
-        lock.is_answered = true;
-        Ok((is_taken && lock.is_held()).then_some(lock))
+        let mut lock = Self { services: Arc::clone(services), term, key, value, is_outcome_known: false };
+        let is_acquired =
+            services.presence.compare_and_set(&lock.key, old.as_deref(), Some(lock.value.as_bytes())).await?;
+        lock.is_outcome_known = true;
+        Ok((is_acquired && lock.is_held()).then_some(lock))
     }
 
     /// Whether this node still holds the lock.
     pub fn is_held(&self) -> bool {
-        shows(&self.site, &self.key, &self.value) && self.term.holds()
+        has_value(&self.services, &self.key, &self.value) && self.term.is_valid()
     }
 
     /// Waits until this node has lost the lock. The loss is detected within 100 ms.
@@ -103,23 +104,23 @@ impl Lock {
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        let (site, key, value) =
-            (Arc::clone(&self.site), std::mem::take(&mut self.key), std::mem::take(&mut self.value));
-        let is_answered = self.is_answered;
-        self.site.threads.of_node.spawn(async move || {
+        let (services, key, value) =
+            (Arc::clone(&self.services), std::mem::take(&mut self.key), std::mem::take(&mut self.value));
+        let is_outcome_known = self.is_outcome_known;
+        self.services.threads.node.spawn(async move || {
             let mut backoff = RETRY_BACKOFF;
-            if !is_answered {
-                let shown = async {
-                    while !shows(&site, &key, &value) {
+            if !is_outcome_known {
+                let visible = async {
+                    while !has_value(&services, &key, &value) {
                         sleep(backoff.next_span()).await;
                     }
                 };
-                let _ = timeout(LATE_OUTCOME, shown).await;
+                let _ = timeout(LATE_OUTCOME_TIMEOUT, visible).await;
             }
             // Home nodes older than 0.1.3 do not make the next holder wait for this holder's writes.
-            site.presence.shared().spread().await;
-            while shows(&site, &key, &value)
-                && site.presence.compare_and_set(&key, Some(value.as_bytes()), None).await.is_err()
+            services.presence.shared().wait_for_replication().await;
+            while has_value(&services, &key, &value)
+                && services.presence.compare_and_set(&key, Some(value.as_bytes()), None).await.is_err()
             {
                 sleep(backoff.next_span()).await;
             }
@@ -133,10 +134,10 @@ impl fmt::Debug for Lock {
     }
 }
 
-async fn term_of(site: &Arc<Site>) -> Result<Arc<Term>, Error> {
+async fn wait_for_term(services: &Arc<NodeServices>) -> Result<Arc<LeaseTerm>, Error> {
     let mut backoff = RETRY_BACKOFF;
-    while !site.leaving.is_cancelled() {
-        if let Some(term) = site.term() {
+    while !services.leaving.is_cancelled() {
+        if let Some(term) = services.term() {
             return Ok(term);
         }
         sleep(backoff.next_span()).await;
@@ -144,6 +145,6 @@ async fn term_of(site: &Arc<Site>) -> Result<Arc<Term>, Error> {
     Err(Error::Closed)
 }
 
-fn shows(site: &Site, key: &str, value: &str) -> bool {
-    at_once(site.presence.get(key)).is_ok_and(|shown| shown.is_some_and(|shown| shown == value))
+fn has_value(services: &NodeServices, key: &str, value: &str) -> bool {
+    expect_ready(services.presence.get(key)).is_ok_and(|stored| stored.is_some_and(|stored| stored == value))
 }

@@ -7,21 +7,21 @@ use metrics::{counter, describe_counter, describe_gauge, gauge};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::snapshot::{self, Figure, Values};
+use super::snapshot::{self, Metric, MetricValues};
 use crate::{Node, VERSION};
 
 /// The publishing interval, which is shorter than usual scrape intervals.
-const EVERY: Duration = Duration::from_secs(1);
+const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Publishes a node's metrics until the returned set is dropped. This has no effect if no recorder is installed.
-pub(crate) fn tell(node: Node) -> JoinSet<()> {
+pub(crate) fn spawn_publisher(node: Node) -> JoinSet<()> {
     let mut task = JoinSet::new();
     task.spawn_local(async move {
-        for (name, help, _) in snapshot::OF_SYSTEM {
+        for (name, help, _) in snapshot::SYSTEM_GAUGES {
             // They may have no value yet.
             describe_gauge!(*name, *help);
         }
-        for Figure { name, help, is_counter, .. } in snapshot::of(&node) {
+        for Metric { name, help, is_counter, .. } in snapshot::collect(&node) {
             if is_counter {
                 describe_counter!(name, help);
             } else {
@@ -29,39 +29,39 @@ pub(crate) fn tell(node: Node) -> JoinSet<()> {
             }
         }
         let name = node.me().node.whole().to_owned();
-        let mut told = BTreeSet::new();
-        let mut ticks = interval(EVERY);
+        let mut series = BTreeSet::new();
+        let mut ticks = interval(PUBLISH_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            told = tell_once(&node, &name, &told);
+            series = publish(&node, &name, &series);
         }
     });
     task
 }
 
 /// Pairs of metric name and member name.
-type Told = BTreeSet<(&'static str, String)>;
+type MemberSeries = BTreeSet<(&'static str, String)>;
 
 /// Publishes the metrics and returns the per-member series that were set. A series in `before` that no longer has a
 /// value is set to NaN, because the facade cannot remove a series.
-fn tell_once(node: &Node, me: &str, before: &Told) -> Told {
-    let mut told = Told::new();
-    for Figure { name, is_counter, values, .. } in snapshot::of(node) {
+fn publish(node: &Node, me: &str, before: &MemberSeries) -> MemberSeries {
+    let mut series = MemberSeries::new();
+    for Metric { name, is_counter, values, .. } in snapshot::collect(node) {
         match values {
-            Values::OfNode(value) if is_counter => counter!(name, "node" => me.to_owned()).absolute(value as u64),
-            Values::OfNode(value) => gauge!(name, "node" => me.to_owned()).set(value),
-            Values::Version => gauge!(name, "node" => me.to_owned(), "version" => VERSION).set(1.0),
-            Values::OfMembers(values) => {
+            MetricValues::Single(value) if is_counter => counter!(name, "node" => me.to_owned()).absolute(value as u64),
+            MetricValues::Single(value) => gauge!(name, "node" => me.to_owned()).set(value),
+            MetricValues::Version => gauge!(name, "node" => me.to_owned(), "version" => VERSION).set(1.0),
+            MetricValues::PerMember(values) => {
                 for (member, value) in values {
                     gauge!(name, "node" => me.to_owned(), "member" => member.clone()).set(value);
-                    told.insert((name, member));
+                    series.insert((name, member));
                 }
             }
         }
     }
-    for (name, member) in before.difference(&told) {
+    for (name, member) in before.difference(&series) {
         gauge!(*name, "node" => me.to_owned(), "member" => member.clone()).set(f64::NAN);
     }
-    told
+    series
 }

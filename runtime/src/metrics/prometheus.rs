@@ -2,21 +2,21 @@
 
 use std::fmt::Write as _;
 
-use super::snapshot::{self, Values};
+use super::snapshot::{self, MetricValues};
 use crate::{Node, VERSION};
 
-pub(crate) fn of(node: &Node) -> String {
+pub(crate) fn render(node: &Node) -> String {
     let mut text = String::new();
-    for figure in snapshot::of(node) {
-        let (name, help) = (figure.name, figure.help);
-        let kind = if figure.is_counter { "counter" } else { "gauge" };
+    for metric in snapshot::collect(node) {
+        let (name, help) = (metric.name, metric.help);
+        let kind = if metric.is_counter { "counter" } else { "gauge" };
         // Writing to a `String` cannot fail.
         let _ = writeln!(text, "# HELP {name} {help}\n# TYPE {name} {kind}");
-        match figure.values {
-            Values::OfNode(value) => drop(writeln!(text, "{name} {value}")),
-            Values::Version => drop(writeln!(text, "{name}{{version=\"{VERSION}\"}} 1")),
+        match metric.values {
+            MetricValues::Single(value) => drop(writeln!(text, "{name} {value}")),
+            MetricValues::Version => drop(writeln!(text, "{name}{{version=\"{VERSION}\"}} 1")),
             // Node names contain no characters that need escaping.
-            Values::OfMembers(values) => values.iter().for_each(|(member, value)| {
+            MetricValues::PerMember(values) => values.iter().for_each(|(member, value)| {
                 let _ = writeln!(text, "{name}{{member=\"{member}\"}} {value}");
             }),
         }

@@ -7,7 +7,7 @@
 use crate::NodeStats;
 
 /// The name in `STATS`, the value, and the metric's name and help text if it is exported.
-pub(crate) type Count = (&'static str, u64, Option<(&'static str, &'static str)>);
+pub(crate) type StatEntry = (&'static str, u64, Option<(&'static str, &'static str)>);
 
 macro_rules! counts {
     ($($name:ident = $value:expr $(=> $metric:ident $help:literal)?,)*) => {
@@ -15,7 +15,7 @@ macro_rules! counts {
     };
 }
 
-pub(crate) fn of(NodeStats { presence, cluster }: &NodeStats) -> Vec<Count> {
+pub(crate) fn entries(NodeStats { presence, cluster }: &NodeStats) -> Vec<StatEntry> {
     counts! {
         keys = presence.keys => headcount_keys "Non-empty keys, including hidden ones.",
         rows = presence.rows => headcount_rows "Entries in all keys, including hidden ones.",

@@ -13,26 +13,26 @@ use tokio::sync::broadcast;
 use tokio::time::Instant;
 
 /// The number of events buffered for a slow receiver. Beyond it the oldest are dropped; `current()` remains correct.
-const MEMBER_EVENTS: usize = 1024;
+const MAX_QUEUED_EVENTS: usize = 1024;
 
 /// The current members of the cluster, and a stream of membership changes. The stream ends when the node stops.
 ///
 /// A receiver that falls more than 1,024 events behind misses the oldest. [`current`](Self::current) is always up to
 /// date.
 pub struct Members {
-    pub(super) view: Arc<View>,
+    pub(super) cache: Arc<MembershipCache>,
     pub(super) events: BoxStream<'static, MemberEvent>,
 }
 
 impl Members {
-    /// Receives the next change, or `None` once the node has stopped. Cancel safe: dropping the future loses no event.
+    /// Receives the next change, or `Disconnected` once the node has stopped. Cancel safe: dropping the future loses no event.
     pub async fn recv(&mut self) -> Option<MemberEvent> {
         self.next().await
     }
 
     /// Returns the members that are Up or Down: this node first, then the others sorted by name.
     pub fn current(&self) -> Vec<(Member, MemberState)> {
-        self.view.members.lock().clone()
+        self.cache.members.lock().clone()
     }
 }
 
@@ -63,7 +63,7 @@ pub struct MemberEvent {
 
 /// State that the node's thread publishes for handles to read.
 #[derive(Debug)]
-pub(crate) struct View {
+pub(crate) struct MembershipCache {
     /// This node first.
     pub(super) members: Mutex<Vec<(Member, MemberState)>>,
     pub(super) cluster: Mutex<ClusterStats>,
@@ -73,14 +73,14 @@ pub(crate) struct View {
     pub(super) events: broadcast::Sender<MemberEvent>,
 }
 
-impl View {
+impl MembershipCache {
     pub(crate) fn new(cluster: &Cluster) -> Self {
         Self {
             members: Mutex::new(vec![(cluster.me(), MemberState::Up)]),
             cluster: Mutex::new(cluster.stats()),
             refused_at: Mutex::default(),
             details: Mutex::default(),
-            events: broadcast::Sender::new(MEMBER_EVENTS),
+            events: broadcast::Sender::new(MAX_QUEUED_EVENTS),
         }
     }
 
@@ -93,7 +93,7 @@ impl View {
         *self.details.lock() = cluster.details();
     }
 
-    pub(crate) fn note_member(&self, member: Member, state: MemberState, reason: Option<GoneReason>) {
+    pub(crate) fn update_member(&self, member: Member, state: MemberState, reason: Option<GoneReason>) {
         let mut members = self.members.lock();
         members.retain(|(known, _)| *known != member);
         if state != MemberState::Gone {
@@ -105,7 +105,7 @@ impl View {
         let _ = self.events.send(MemberEvent { member, state, reason });
     }
 
-    pub(crate) fn note_me(&self, me: Member) {
+    pub(crate) fn update_me(&self, me: Member) {
         self.members.lock()[0].0 = me;
     }
 }

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use headcount_cluster::{ClusterStats, Member, MemberDetails, NodeId, Origin};
-use headcount_presence::core::Shortfall;
+use headcount_presence::core::QuorumShortfall;
 use headcount_presence::handle::Shared;
 pub use headcount_presence::{ClusterPresence, ReadyBy};
 use headcount_presence::{Error, ForgetError, Stats};
@@ -26,7 +26,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 pub use self::builder::NodeBuilder;
-pub(crate) use self::members::View;
+pub(crate) use self::members::MembershipCache;
 pub use self::members::{MemberEvent, Members};
 pub use self::outcome::{LeaveReport, NodeError, Ready, SaveError, StopReason};
 #[cfg(feature = "resp")]
@@ -34,11 +34,11 @@ pub(crate) use self::tls::Tls;
 use crate::config::Config;
 use crate::game::actors::{Actors, Hosted};
 use crate::game::leaderboard::Leaderboard;
-use crate::game::lease::Site;
+use crate::game::lease::NodeServices;
 use crate::game::lock::Lock;
-use crate::game::rooms::{Namespaces, Rooms, RoomsError, Store};
-use crate::persistence::Saver;
-use crate::rpc::{Asked, Exchange, Requests};
+use crate::game::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
+use crate::persistence::DiskHandle;
+use crate::rpc::{Asked, Dispatcher, Requests};
 
 /// The time limit of a graceful leave: half for flushing unacknowledged writes, half for notifying the peers.
 pub const LEAVE_DEADLINE: Duration = Duration::from_secs(10);
@@ -50,7 +50,7 @@ pub const FINISH_DEADLINE: Duration = Duration::from_secs(2);
 pub const FLUSH_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The name of the request that asks a node to sync its data file.
-const SAVE: &str = "headcount:save";
+const SAVE_REQUEST: &str = "headcount:save";
 
 /// A running node. Clones are handles to the same node, which stops immediately when the last one is dropped.
 ///
@@ -58,13 +58,13 @@ const SAVE: &str = "headcount:save";
 #[derive(Clone)]
 pub struct Node {
     pub(crate) shared: Arc<Shared>,
-    pub(crate) exchange: Arc<Exchange>,
+    pub(crate) exchange: Arc<Dispatcher>,
     pub(crate) namespaces: Arc<Namespaces>,
-    pub(crate) site: Arc<Site>,
-    pub(crate) view: Arc<View>,
-    pub(crate) resp: Arc<RespFigures>,
-    pub(crate) saver: Option<Saver>,
-    pub(crate) orders: mpsc::Sender<Order>,
+    pub(crate) site: Arc<NodeServices>,
+    pub(crate) member_cache: Arc<MembershipCache>,
+    pub(crate) resp: Arc<RespMetrics>,
+    pub(crate) disk: Option<DiskHandle>,
+    pub(crate) commands: mpsc::Sender<NodeCommand>,
     pub(crate) ready: watch::Receiver<Option<ReadyBy>>,
     pub(crate) stopped: watch::Receiver<Option<StopReason>>,
     pub(crate) runtime: tokio::runtime::Handle,
@@ -78,7 +78,7 @@ impl fmt::Debug for Node {
 
 /// A command from a handle to the node's thread. The thread exits when the channel closes.
 #[derive(Debug)]
-pub(crate) enum Order {
+pub(crate) enum NodeCommand {
     Leave(oneshot::Sender<LeaveReport>),
     Stop,
 }
@@ -106,7 +106,7 @@ impl Node {
     /// # Errors
     /// [`RoomsError::BadName`], [`RoomsError::Serve`].
     pub async fn rooms(&self, namespace: impl AsRef<str>) -> Result<Rooms, RoomsError> {
-        let store = Store::Cluster(self.presence());
+        let store = DirectoryStore::Cluster(self.presence());
         self.namespaces.open(namespace.as_ref(), self.me().node, store, &self.exchange).await
     }
 
@@ -119,12 +119,12 @@ impl Node {
 
     /// Returns this node as a member, with its current incarnation.
     pub fn me(&self) -> Member {
-        self.view.members.lock()[0].0.clone()
+        self.member_cache.members.lock()[0].0.clone()
     }
 
     /// Returns the current members of the cluster and a stream of subsequent membership changes.
     pub fn members(&self) -> Members {
-        let listening = (self.view.events.subscribe(), self.stopped.clone());
+        let listening = (self.member_cache.events.subscribe(), self.stopped.clone());
         let events = futures::stream::unfold(listening, |(mut events, mut stopped)| async {
             loop {
                 let event = tokio::select! {
@@ -139,7 +139,7 @@ impl Node {
                 }
             }
         });
-        Members { view: Arc::clone(&self.view), events: events.boxed() }
+        Members { cache: Arc::clone(&self.member_cache), events: events.boxed() }
     }
 
     /// Returns the peers to which this node has a link, sorted by name. A peer that is Up according to gossip may not
@@ -147,7 +147,7 @@ impl Node {
     #[doc(alias = "connected_peers")]
     pub fn linked(&self) -> Vec<Member> {
         let linked = self.shared.read(|state, _| state.linked_peers());
-        let members = self.view.members.lock().clone();
+        let members = self.member_cache.members.lock().clone();
         members.into_iter().map(|(member, _)| member).filter(|member| linked.contains(&member.origin())).collect()
     }
 
@@ -178,7 +178,7 @@ impl Node {
     /// Dropping the future after its first poll does not cancel the leave.
     pub async fn leave(self) -> LeaveReport {
         let (report, reported) = oneshot::channel();
-        if self.orders.send(Order::Leave(report)).await.is_err() {
+        if self.commands.send(NodeCommand::Leave(report)).await.is_err() {
             return LeaveReport::default();
         }
         reported.await.unwrap_or_default()
@@ -187,7 +187,7 @@ impl Node {
     /// Stops the node immediately without notifying its peers, as in a crash. Dropping all handles has the same effect.
     pub fn kill(self) {
         // If the channel is full, the node is about to leave. If it is closed, the node has already stopped.
-        let _ = self.orders.try_send(Order::Stop);
+        let _ = self.commands.try_send(NodeCommand::Stop);
     }
 
     /// Waits until the node stops by itself, and returns the reason.
@@ -212,14 +212,14 @@ impl Node {
     /// Returns the node's counters and gauges. Those of the cluster layer are at most one gossip interval old.
     pub fn stats(&self) -> NodeStats {
         let mut presence = self.shared.read(|state, _| state.stats());
-        presence.actors = self.site.actors.load(Ordering::Relaxed);
-        presence.actor_saved_bytes = self.site.saved_bytes.load(Ordering::Relaxed);
+        presence.actors = self.site.actor_count.load(Ordering::Relaxed);
+        presence.actor_saved_bytes = self.site.snapshot_bytes.load(Ordering::Relaxed);
         presence.resp_connections = self.resp.connections.load(Ordering::Relaxed);
         presence.resp_commands = self.resp.commands.load(Ordering::Relaxed);
         presence.resp_dropped = self.resp.dropped.load(Ordering::Relaxed);
         presence.resp_wrong_logins = self.resp.wrong_logins.load(Ordering::Relaxed);
         presence.resp_refused = self.resp.refused.load(Ordering::Relaxed);
-        NodeStats { presence, cluster: self.view.cluster.lock().clone() }
+        NodeStats { presence, cluster: self.member_cache.cluster.lock().clone() }
     }
 
     /// Returns a hash of all replicated data, including hidden entries, for checking whether two nodes hold the same
@@ -256,7 +256,7 @@ impl Node {
     /// # Errors
     /// [`Error::Closed`], [`Error::TooLarge`], [`Error::OutOfMemory`].
     pub async fn lock(&self, name: impl AsRef<str>) -> Result<Lock, Error> {
-        Lock::wait_for(&self.site, name.as_ref()).await
+        Lock::acquire(&self.site, name.as_ref()).await
     }
 
     /// Like [`lock`](Self::lock), but returns `None` if another caller holds the lock or has only just dropped it.
@@ -265,14 +265,14 @@ impl Node {
     /// The errors of [`set_nx`](headcount_presence::Presence::set_nx). After an error, the caller does not hold the
     /// lock.
     pub async fn try_lock(&self, name: impl AsRef<str>) -> Result<Option<Lock>, Error> {
-        Lock::try_for(&self.site, name.as_ref()).await
+        Lock::try_acquire(&self.site, name.as_ref()).await
     }
 
     /// Returns details of every other member that is Up or Down, sorted by name. They are at most one gossip interval
     /// old.
     pub fn member_details(&self) -> Vec<MemberDetails> {
-        let others = self.view.members.lock().iter().skip(1).cloned().collect::<Vec<_>>();
-        let details = self.view.details.lock();
+        let others = self.member_cache.members.lock().iter().skip(1).cloned().collect::<Vec<_>>();
+        let details = self.member_cache.details.lock();
         let known = |member: &Member, state| {
             details.iter().find(|known| known.member == *member && known.state == state).cloned()
         };
@@ -285,7 +285,7 @@ impl Node {
     /// included in the total from which a majority is calculated.
     #[doc(alias = "given_up")]
     pub fn timed_out(&self) -> Vec<NodeId> {
-        self.shared.read(|state, _| state.given_up())
+        self.shared.read(|state, _| state.timed_out_nodes())
     }
 
     /// The former name of [`timed_out`](Self::timed_out).
@@ -298,7 +298,7 @@ impl Node {
     /// files may contain writes that this node lacks. [`forget`](Self::forget) removes a node from this list.
     #[doc(alias = "absent_persistent_nodes")]
     pub fn absent_disks(&self) -> Vec<NodeId> {
-        self.shared.read(|state, _| state.absent_keepers())
+        self.shared.read(|state, _| state.absent_persistent_nodes())
     }
 
     /// Makes a node that is waiting for the [rest of its cluster](NodeBuilder::fleet_size) continue without the
@@ -314,8 +314,8 @@ impl Node {
     }
 
     /// Why this node is waiting for the rest of its cluster, if it is.
-    pub(crate) fn shortfall(&self) -> Option<Shortfall> {
-        self.shared.read(|state, _| state.shortfall())
+    pub(crate) fn quorum_shortfall(&self) -> Option<QuorumShortfall> {
+        self.shared.read(|state, _| state.quorum_shortfall())
     }
 
     /// Removes a node that will not return. It no longer counts when a majority is calculated, and no node waits for
@@ -342,25 +342,25 @@ impl Node {
     #[doc(alias("fsync", "flush"))]
     pub async fn save(&self, nodes: usize, within: Duration) -> Result<(), SaveError> {
         let not_saved = |saved, reason| SaveError::NotSaved { wanted: nodes, saved, reason };
-        if let (Some(saver), 1) = (&self.saver, nodes) {
-            let late = |_| Err(format!("the disk did not respond within {within:?}"));
-            return timeout(within, saver.save()).await.unwrap_or_else(late).map_err(|reason| not_saved(0, reason));
+        if let (Some(disk), 1) = (&self.disk, nodes) {
+            let timed_out = |_| Err(format!("the disk did not respond within {within:?}"));
+            return timeout(within, disk.sync()).await.unwrap_or_else(timed_out).map_err(|reason| not_saved(0, reason));
         }
         // Each node replies once it has applied the writes in this node's version vector and synced its file. The
         // vector also covers writes that home nodes made on the caller's behalf.
         let requests = self.requests().timeout(within);
-        let found = requests.nodes(SAVE).len();
+        let found = requests.nodes(SAVE_REQUEST).len();
         if found < nodes {
             return Err(SaveError::TooFewDisks { wanted: nodes, found });
         }
         let vector: Vec<(Origin, u64)> = self.shared.read(|state, _| state.vector()).dots.into_iter().collect();
-        let asked = requests.ask_all::<Result<(), String>>(SAVE, &vector);
-        let mut replies = asked.map_err(|error| not_saved(0, error.to_string()))?;
+        let sent = requests.ask_all::<Result<(), String>>(SAVE_REQUEST, &vector);
+        let mut replies = sent.map_err(|error| not_saved(0, error.to_string()))?;
         let (mut saved, mut reason) = (0, "a node has left".to_owned());
         while saved < nodes {
             match replies.recv().await {
                 Some((_, Ok(Ok(())))) => saved += 1,
-                Some((node, Ok(Err(words)))) => reason = format!("on {node}, {words}"),
+                Some((node, Ok(Err(message)))) => reason = format!("on {node}, {message}"),
                 Some((_, Err(error))) => reason = error.to_string(),
                 None => return Err(not_saved(saved, reason)),
             }
@@ -374,14 +374,14 @@ impl Node {
     #[cfg(feature = "resp")]
     pub(crate) async fn save_on_peers(&self, wanted: usize, saved: &mut usize) {
         /// How long one slow node can delay the next attempt on the others.
-        const ATTEMPT: Duration = Duration::from_secs(10);
+        const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
         let vector: Vec<(Origin, u64)> = self.shared.read(|state, _| state.vector()).dots.into_iter().collect();
-        let requests = self.requests().timeout(ATTEMPT);
+        let requests = self.requests().timeout(ATTEMPT_TIMEOUT);
         let mut confirmed = Vec::new();
         let mut backoff = crate::game::lease::RETRY_BACKOFF;
         while confirmed.len() < wanted {
-            let missing = self.exchange.others(SAVE).into_iter().filter(|node| !confirmed.contains(node));
-            if let Ok(mut replies) = requests.ask_each::<Result<(), String>>(missing, SAVE, &vector) {
+            let missing = self.exchange.other_nodes(SAVE_REQUEST).into_iter().filter(|node| !confirmed.contains(node));
+            if let Ok(mut replies) = requests.ask_each::<Result<(), String>>(missing, SAVE_REQUEST, &vector) {
                 while let Some((node, reply)) = replies.recv().await {
                     if let Ok(Ok(())) = reply {
                         confirmed.push(node);
@@ -397,23 +397,20 @@ impl Node {
     }
 
     /// Serves save requests from other nodes until the returned set is dropped, if this node has a data file.
-    pub(crate) fn save_for_others(&self) -> JoinSet<()> {
+    pub(crate) fn serve_save_requests(&self) -> JoinSet<()> {
         let (mut task, requests, shared) = (JoinSet::new(), self.requests(), Arc::clone(&self.shared));
-        let Some(saver) = self.saver.clone() else { return task };
-        let save = move |asked: Asked<Vec<(Origin, u64)>>| {
-            let (shared, saver) = (Arc::clone(&shared), saver.clone());
+        let Some(disk) = self.disk.clone() else { return task };
+        let save = move |request: Asked<Vec<(Origin, u64)>>| {
+            let (shared, disk) = (Arc::clone(&shared), disk.clone());
             async move {
-                let has_all = shared.wait_until(asked.deadline - Instant::now(), |state| state.knows(&asked.value));
-                if has_all.await {
-                    saver.save().await
-                } else {
-                    Err("the writes were not replicated in time".to_owned())
-                }
+                let has_all =
+                    shared.wait_until(request.deadline - Instant::now(), |state| state.has_applied(&request.value));
+                if has_all.await { disk.sync().await } else { Err("the writes were not replicated in time".to_owned()) }
             }
         };
         task.spawn_local(async move {
             // This fails only if the node is stopping.
-            if let Ok(_serving) = requests.serve(SAVE, save).await {
+            if let Ok(_serving) = requests.serve(SAVE_REQUEST, save).await {
                 std::future::pending::<()>().await;
             }
         });
@@ -451,7 +448,7 @@ pub struct NodeStats {
 
 /// State and metrics of the Redis protocol server.
 #[derive(Debug, Default)]
-pub(crate) struct RespFigures {
+pub(crate) struct RespMetrics {
     pub(crate) address: OnceLock<SocketAddr>,
     #[cfg(feature = "resp")]
     pub(crate) tls: OnceLock<Tls>,

@@ -22,12 +22,12 @@ use crate::config::RespConfig;
 
 #[derive(Debug)]
 pub(crate) struct Tls {
-    files: Files,
+    files: PemFiles,
     config: RwLock<Arc<ServerConfig>>,
 }
 
 #[derive(Debug)]
-struct Files {
+struct PemFiles {
     chain: PathBuf,
     key: PathBuf,
 }
@@ -36,7 +36,7 @@ impl Tls {
     /// Reads the files that the settings name, if any.
     pub(crate) fn load(node: &NodeId, settings: &RespConfig) -> Result<Option<Self>, NodeError> {
         let (Some(chain), Some(key)) = (&settings.tls_certificate, &settings.tls_key) else { return Ok(None) };
-        let files = Files { chain: chain.clone(), key: key.clone() };
+        let files = PemFiles { chain: chain.clone(), key: key.clone() };
         Ok(Some(Self { config: RwLock::new(files.read(node)?), files }))
     }
 
@@ -52,10 +52,10 @@ impl Tls {
     }
 }
 
-impl Files {
+impl PemFiles {
     fn read(&self, node: &NodeId) -> Result<Arc<ServerConfig>, NodeError> {
         let chain = self.read_chain(node)?;
-        let bad_key = |problem: &str, why: &dyn Display| unusable("resp.tls_key", &self.key, problem, why);
+        let bad_key = |problem: &str, why: &dyn Display| setting_error("resp.tls_key", &self.key, problem, why);
         let key = PrivateKeyDer::from_pem_file(&self.key).map_err(|why| {
             bad_key(
                 "must be a readable file with a private key in PEM format, without a passphrase (`openssl pkey` \
@@ -79,7 +79,8 @@ impl Files {
 
     fn read_chain(&self, node: &NodeId) -> Result<Vec<CertificateDer<'static>>, NodeError> {
         const NO_PEM: &str = "must be a readable file with certificates in PEM format";
-        let bad_chain = |problem: &str, why: &dyn Display| unusable("resp.tls_certificate", &self.chain, problem, why);
+        let bad_chain =
+            |problem: &str, why: &dyn Display| setting_error("resp.tls_certificate", &self.chain, problem, why);
         let chain = CertificateDer::pem_file_iter(&self.chain).and_then(Iterator::collect::<Result<Vec<_>, _>>);
         let chain = chain.map_err(|why| bad_chain(NO_PEM, &why))?;
         let first = chain.first().ok_or_else(|| bad_chain(NO_PEM, &"it contains none"))?;
@@ -102,6 +103,6 @@ impl Files {
     }
 }
 
-fn unusable(setting: &'static str, file: &Path, problem: &str, why: &dyn Display) -> NodeError {
+fn setting_error(setting: &'static str, file: &Path, problem: &str, why: &dyn Display) -> NodeError {
     NodeError::Resp { setting, reason: format!("{} {problem}: {why}", file.display()) }
 }

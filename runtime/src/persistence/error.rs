@@ -58,7 +58,7 @@ pub enum DiskError {
     },
     /// The file is corrupt.
     #[error("{path} is {}. If other nodes have the data, move the file away; otherwise restore it from a \
-        backup{}", damage(*.at), rescue(*.at, *.is_whole_before))]
+        backup{}", describe_damage(*.at), truncation_advice(*.at, *.is_whole_before))]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -75,11 +75,12 @@ impl DiskError {
     }
 }
 
-fn damage(at: usize) -> String {
+fn describe_damage(at: usize) -> String {
     if at == 0 { "empty, or not a headcount data file".to_owned() } else { format!("corrupt starting at byte {at}") }
 }
 
-fn rescue(at: usize, is_whole_before: bool) -> String {
-    let words = format!(", or keep a copy and truncate the file with `truncate -s {at}`, which loses the later writes");
-    if is_whole_before { words } else { String::new() }
+fn truncation_advice(at: usize, is_whole_before: bool) -> String {
+    let advice =
+        format!(", or keep a copy and truncate the file with `truncate -s {at}`, which loses the later writes");
+    if is_whole_before { advice } else { String::new() }
 }

@@ -16,40 +16,40 @@ use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use super::error::DiskError;
-use super::storage::{Folder, Step, Which};
+use super::storage::{DiskStorage, FileKind, StorageOp};
 
-const CURRENT: &str = "data";
-const NEXT: &str = "data.next";
-const LOCK: &str = "lock";
+const CURRENT_FILE: &str = "data";
+const NEXT_FILE: &str = "data.next";
+const LOCK_FILE: &str = "lock";
 
 /// How long to wait for a process that has just exited to release the directory lock.
-const LOCK_WAIT: Duration = Duration::from_secs(2);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
-pub(crate) struct SystemFolder {
+pub(crate) struct FileStorage {
     path: PathBuf,
     /// Held until the last step has finished.
     lock: Arc<Mutex<File>>,
 }
 
-impl SystemFolder {
+impl FileStorage {
     /// Creates and locks a node's directory.
-    pub(crate) async fn claim(data_dir: &Path, node: &NodeId) -> Result<Self, DiskError> {
-        let path = folder_of(data_dir, node.whole());
+    pub(crate) async fn open(data_dir: &Path, node: &NodeId) -> Result<Self, DiskError> {
+        let path = node_dir(data_dir, node.whole());
         // The process may change its working directory later.
         let path = std::path::absolute(&path).unwrap_or(path);
         let unusable = |error| DiskError::unusable(&path, &error);
         let lock = open_lock(&path).map_err(unusable)?;
-        let deadline = Instant::now() + LOCK_WAIT;
+        let deadline = Instant::now() + LOCK_TIMEOUT;
         while let Err(error) = lock.try_lock() {
             match error {
-                TryLockError::WouldBlock if Instant::now() < deadline => sleep(LOCK_WAIT / 100).await,
+                TryLockError::WouldBlock if Instant::now() < deadline => sleep(LOCK_TIMEOUT / 100).await,
                 TryLockError::WouldBlock => return Err(DiskError::InUse { path }),
                 TryLockError::Error(error) => return Err(unusable(error)),
             }
         }
-        if !path.join(CURRENT).exists()
-            && let Some(other) = unused_file(data_dir)
+        if !path.join(CURRENT_FILE).exists()
+            && let Some(other) = find_orphaned_file(data_dir)
         {
             warn!(%node, "this node has no data file yet, and no process is using {}. If that is its data, stop this \
                 node and restart it with its previous `name`; its file must be in the directory of that \
@@ -59,13 +59,13 @@ impl SystemFolder {
     }
 
     /// The modification time of the named node's data file.
-    pub(crate) fn written_at(data_dir: &Path, name: &str) -> Option<SystemTime> {
-        fs::metadata(folder_of(data_dir, name).join(CURRENT)).ok()?.modified().ok()
+    pub(crate) fn modified_at(data_dir: &Path, name: &str) -> Option<SystemTime> {
+        fs::metadata(node_dir(data_dir, name).join(CURRENT_FILE)).ok()?.modified().ok()
     }
 
     /// Recreates and locks the directory if it was removed.
-    fn reclaim(&self) -> io::Result<()> {
-        if !self.path.join(LOCK).exists() {
+    fn relock_if_removed(&self) -> io::Result<()> {
+        if !self.path.join(LOCK_FILE).exists() {
             let lock = open_lock(&self.path)?;
             lock.try_lock()?;
             *self.lock.lock() = lock;
@@ -73,79 +73,81 @@ impl SystemFolder {
         Ok(())
     }
 
-    fn file(&self, which: Which) -> PathBuf {
-        self.path.join(match which {
-            Which::Current => CURRENT,
-            Which::Next => NEXT,
+    fn file_path(&self, kind: FileKind) -> PathBuf {
+        self.path.join(match kind {
+            FileKind::Current => CURRENT_FILE,
+            FileKind::Next => NEXT_FILE,
         })
     }
 
-    fn take(&self, step: Step) -> io::Result<()> {
-        match step {
-            Step::Append(which, length, bytes) => {
+    fn execute_op(&self, op: StorageOp) -> io::Result<()> {
+        match op {
+            StorageOp::Append(kind, length, bytes) => {
                 if length == 0 {
-                    self.reclaim()?;
+                    self.relock_if_removed()?;
                 }
-                let mut file = private().create(length == 0).append(true).open(self.file(which))?;
+                let mut file = owner_only().create(length == 0).append(true).open(self.file_path(kind))?;
                 if file.metadata()?.len() != length {
                     return Err(io::Error::other("another program modified the file"));
                 }
                 file.write_all(&bytes)
             }
-            Step::Cut(length) => private().write(true).open(self.file(Which::Current))?.set_len(length),
-            Step::Sync(which) => private().write(true).open(self.file(which))?.sync_data(),
-            Step::Replace => fs::rename(self.file(Which::Next), self.file(Which::Current)),
-            Step::SyncNames => sync_names(&self.path),
-            Step::Discard => unless_missing(fs::remove_file(self.file(Which::Next))).map(drop),
+            StorageOp::Truncate(length) => {
+                owner_only().write(true).open(self.file_path(FileKind::Current))?.set_len(length)
+            }
+            StorageOp::Sync(kind) => owner_only().write(true).open(self.file_path(kind))?.sync_data(),
+            StorageOp::Replace => fs::rename(self.file_path(FileKind::Next), self.file_path(FileKind::Current)),
+            StorageOp::SyncDir => sync_dir(&self.path),
+            StorageOp::Discard => ignore_not_found(fs::remove_file(self.file_path(FileKind::Next))).map(drop),
         }
     }
 }
 
-impl Folder for SystemFolder {
+impl DiskStorage for FileStorage {
     fn path(&self) -> PathBuf {
-        self.file(Which::Current)
+        self.file_path(FileKind::Current)
     }
 
     fn read(&self) -> LocalBoxFuture<'_, io::Result<Option<Vec<u8>>>> {
         let path = self.path();
-        aside(move || unless_missing(fs::read(path))).boxed_local()
+        run_blocking(move || ignore_not_found(fs::read(path))).boxed_local()
     }
 
     fn free_bytes(&self) -> LocalBoxFuture<'_, Option<u64>> {
         let path = self.path.clone();
-        aside(move || fs4::available_space(path)).map(Result::ok).boxed_local()
+        run_blocking(move || fs4::available_space(path)).map(Result::ok).boxed_local()
     }
 
-    fn carry_out(&self, steps: Vec<Step>) -> LocalBoxFuture<'_, io::Result<()>> {
-        let folder = self.clone();
-        aside(move || steps.into_iter().try_for_each(|step| folder.take(step))).boxed_local()
+    fn execute(&self, ops: Vec<StorageOp>) -> LocalBoxFuture<'_, io::Result<()>> {
+        let storage = self.clone();
+        run_blocking(move || ops.into_iter().try_for_each(|op| storage.execute_op(op))).boxed_local()
     }
 }
 
 #[allow(clippy::disallowed_methods)] // simulations use their own storage
-async fn aside<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
+async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     tokio::task::spawn_blocking(work).await?
 }
 
 /// Replaces colons, which have a special meaning to Windows, `scp` and `tar`.
-fn folder_of(data_dir: &Path, name: &str) -> PathBuf {
+fn node_dir(data_dir: &Path, name: &str) -> PathBuf {
     data_dir.join(name.replace(':', "+"))
 }
 
 fn open_lock(folder: &Path) -> io::Result<File> {
-    make(folder)?;
+    create_dir(folder)?;
     // Windows cannot lock a file that is open only for appending.
-    private().create(true).truncate(false).write(true).open(folder.join(LOCK))
+    owner_only().create(true).truncate(false).write(true).open(folder.join(LOCK_FILE))
 }
 
 /// Durably creates a directory and its missing parents.
-fn make(folder: &Path) -> io::Result<()> {
+fn create_dir(folder: &Path) -> io::Result<()> {
     let missing = folder.ancestors().take_while(|folder| !folder.exists()).count();
     DirBuilder::new().recursive(true).create(folder)?;
-    folder.ancestors().skip(1).take(missing).try_for_each(sync_names)
+    folder.ancestors().skip(1).take(missing).try_for_each(sync_dir)
 }
 
-fn sync_names(folder: &Path) -> io::Result<()> {
+fn sync_dir(folder: &Path) -> io::Result<()> {
     static WARNING: Once = Once::new();
     if !cfg!(unix) {
         return Ok(());
@@ -171,14 +173,14 @@ fn is_unsupported(error: &io::Error) -> bool {
 
 /// Open options for a file that only its owner can read.
 #[cfg_attr(not(unix), allow(unused_mut))]
-fn private() -> OpenOptions {
+fn owner_only() -> OpenOptions {
     let mut options = OpenOptions::new();
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     options
 }
 
-fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
@@ -186,10 +188,10 @@ fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 }
 
 /// Finds a data file that no running node uses. A default node name changes with the host name, which orphans the file.
-fn unused_file(data_dir: &Path) -> Option<PathBuf> {
+fn find_orphaned_file(data_dir: &Path) -> Option<PathBuf> {
     let folders = fs::read_dir(data_dir).ok()?.flatten().map(|entry| entry.path()).chain([data_dir.to_owned()]);
-    let is_used = |folder: &Path| File::open(folder.join(LOCK)).is_ok_and(|lock| lock.try_lock_shared().is_err());
-    folders.filter(|folder| !is_used(folder)).map(|folder| folder.join(CURRENT)).find(|file| file.is_file())
+    let is_used = |folder: &Path| File::open(folder.join(LOCK_FILE)).is_ok_and(|lock| lock.try_lock_shared().is_err());
+    folders.filter(|folder| !is_used(folder)).map(|folder| folder.join(CURRENT_FILE)).find(|file| file.is_file())
 }
 
 #[cfg(all(test, target_os = "linux"))]
@@ -202,7 +204,7 @@ mod tests {
     fn unsupported_directory_fsync_is_tolerated_but_disk_errors_are_not() {
         let proc = Path::new("/proc");
         assert_eq!(File::open(proc).unwrap().sync_all().unwrap_err().kind(), ErrorKind::InvalidInput);
-        sync_names(proc).unwrap();
+        sync_dir(proc).unwrap();
         let errors = [Errno::INVAL, Errno::BADF, Errno::OPNOTSUPP, Errno::IO, Errno::NOSPC];
         assert_eq!(errors.map(|errno| is_unsupported(&errno.into())), [true, true, true, false, false]);
     }

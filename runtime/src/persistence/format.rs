@@ -16,33 +16,33 @@ const SIGNATURE: &[u8] = b"headcount data\n\0";
 pub(super) const VERSION: u32 = 1;
 
 /// A block header: the content length, the content checksum, and a checksum of those two and the block's offset.
-const HEAD_BYTES: usize = 24;
+const BLOCK_HEADER_BYTES: usize = 24;
 
 /// The valid part of a file.
 #[derive(Debug)]
-pub(super) struct Content {
+pub(super) struct ParsedFile {
     /// The record blocks, each with its offset.
     pub(super) blocks: Vec<(usize, Bytes)>,
     /// The minimum length at which the file holds a complete state.
-    pub(super) whole_from: usize,
+    pub(super) complete_from: usize,
     pub(super) length: usize,
 }
 
 /// The header of a node's data file.
-pub(super) fn beginning(cluster: &str, node: &str) -> Vec<u8> {
+pub(super) fn file_header(cluster: &str, node: &str) -> Vec<u8> {
     let mut bytes = [SIGNATURE, &VERSION.to_le_bytes()].concat();
-    bytes.extend(block(bytes.len() as u64, format!("{node} {cluster}").as_bytes()));
+    bytes.extend(encode_block(bytes.len() as u64, format!("{node} {cluster}").as_bytes()));
     bytes
 }
 
 /// Encodes a block for the file offset `at`.
-pub(super) fn block(at: u64, content: &[u8]) -> Vec<u8> {
-    let head = [content.len() as u64, xxh3_64(content)].map(u64::to_le_bytes).concat();
-    [&head[..], &xxh3_64_with_seed(&head, at).to_le_bytes(), content].concat()
+pub(super) fn encode_block(at: u64, content: &[u8]) -> Vec<u8> {
+    let header = [content.len() as u64, xxh3_64(content)].map(u64::to_le_bytes).concat();
+    [&header[..], &xxh3_64_with_seed(&header, at).to_le_bytes(), content].concat()
 }
 
 /// Parses and verifies a node's data file, omitting a torn tail.
-pub(super) fn parse(file: &Bytes, path: &Path, cluster: &str, node: &str) -> Result<Content, DiskError> {
+pub(super) fn parse(file: &Bytes, path: &Path, cluster: &str, node: &str) -> Result<ParsedFile, DiskError> {
     let path = || path.to_owned();
     let damaged = |at, is_whole_before| DiskError::Damaged { path: path(), at, is_whole_before };
     let version = file.strip_prefix(SIGNATURE).and_then(<[u8]>::first_chunk).ok_or_else(|| damaged(0, false))?;
@@ -54,27 +54,29 @@ pub(super) fn parse(file: &Bytes, path: &Path, cluster: &str, node: &str) -> Res
     match String::from_utf8_lossy(names).split_once(' ').ok_or_else(|| damaged(at, false))? {
         (_, other) if other != cluster => return Err(DiskError::OtherCluster { path: path(), cluster: other.into() }),
         (other, _) if other != node => return Err(DiskError::OtherNode { path: path(), node: other.into() }),
-        _ => at += HEAD_BYTES + names.len(),
+        _ => at += BLOCK_HEADER_BYTES + names.len(),
     }
-    let (mut blocks, mut whole_from) = (Vec::new(), None);
+    let (mut blocks, mut complete_from) = (Vec::new(), None);
     while let Some(content) = block_at(file, at) {
         blocks.push((at, file.slice_ref(content)));
-        at += HEAD_BYTES + content.len();
-        whole_from = whole_from.or(content.is_empty().then_some(at));
+        at += BLOCK_HEADER_BYTES + content.len();
+        complete_from = complete_from.or(content.is_empty().then_some(at));
     }
-    let whole_from = whole_from.ok_or_else(|| damaged(at, false))?;
+    let complete_from = complete_from.ok_or_else(|| damaged(at, false))?;
     if (at..file.len()).any(|later| block_at(file, later).is_some()) {
         return Err(damaged(at, true));
     }
-    Ok(Content { blocks, whole_from, length: at })
+    Ok(ParsedFile { blocks, complete_from, length: at })
 }
 
 /// The content of the block at this offset, if it is valid.
 fn block_at(file: &[u8], at: usize) -> Option<&[u8]> {
-    let (head, rest) = file.get(at..)?.split_first_chunk::<HEAD_BYTES>()?;
-    let [length, of_content, of_head] = [0, 1, 2].map(|word| u64::from_le_bytes(head.as_chunks().0[word]));
+    let (header, rest) = file.get(at..)?.split_first_chunk::<BLOCK_HEADER_BYTES>()?;
+    let [length, content_checksum, header_checksum] =
+        [0, 1, 2].map(|word| u64::from_le_bytes(header.as_chunks().0[word]));
     let content = rest.get(..usize::try_from(length).ok()?)?;
-    (xxh3_64_with_seed(&head[..16], at as u64) == of_head && xxh3_64(content) == of_content).then_some(content)
+    (xxh3_64_with_seed(&header[..16], at as u64) == header_checksum && xxh3_64(content) == content_checksum)
+        .then_some(content)
 }
 
 #[cfg(test)]
@@ -83,15 +85,15 @@ mod tests {
 
     /// A file and the end offsets of its last three blocks. The last contains an encoded block, as a user's value may.
     fn file() -> (Vec<u8>, [usize; 3]) {
-        let mut file = beginning("my game", "a");
-        let [_, ends @ ..] = [&b"rows"[..], b"", b"a write", &block(0, b"a value")].map(|content| {
-            file.extend(block(file.len() as u64, content));
+        let mut file = file_header("my game", "a");
+        let [_, ends @ ..] = [&b"rows"[..], b"", b"a write", &encode_block(0, b"a value")].map(|content| {
+            file.extend(encode_block(file.len() as u64, content));
             file.len()
         });
         (file, ends)
     }
 
-    fn sound(file: &[u8]) -> Option<usize> {
+    fn valid_length(file: &[u8]) -> Option<usize> {
         parse(&Bytes::copy_from_slice(file), Path::new("data"), "my game", "a").ok().map(|content| content.length)
     }
 
@@ -99,7 +101,7 @@ mod tests {
     fn a_file_truncated_after_its_checkpoint_keeps_its_complete_blocks() {
         let (file, ends) = file();
         for length in 0..=file.len() {
-            assert_eq!(sound(&file[..length]), ends.into_iter().rfind(|end| *end <= length), "{length}");
+            assert_eq!(valid_length(&file[..length]), ends.into_iter().rfind(|end| *end <= length), "{length}");
         }
     }
 
@@ -109,7 +111,7 @@ mod tests {
         for at in 0..file.len() {
             let mut changed = file.clone();
             changed[at] ^= 1;
-            assert_eq!(sound(&changed), (at >= last).then_some(last), "{at}");
+            assert_eq!(valid_length(&changed), (at >= last).then_some(last), "{at}");
         }
     }
 }

@@ -6,14 +6,14 @@
 
 /// The measured capacity of the data volume.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Space {
-    /// The length of the file plus the free bytes, or `None` if the operating system does not report free space.
+pub(super) struct DiskSpace {
+    /// The length of the file plus the free bytes, or `Disconnected` if the operating system does not report free space.
     total_bytes: Option<u64>,
     /// Half of what was free when the file was opened or rewritten, so that a node on a tight volume can append at all.
     max_reserve_bytes: Option<u64>,
 }
 
-impl Space {
+impl DiskSpace {
     /// Takes a measurement, made while no next file exists.
     pub(super) fn update(&mut self, file_bytes: u64, free_bytes: Option<u64>) {
         self.total_bytes = free_bytes.map(|free| free.saturating_add(file_bytes));
@@ -21,7 +21,7 @@ impl Space {
     }
 
     /// Whether the file may grow to this length.
-    pub(super) fn admits(&self, file_bytes: u64) -> bool {
+    pub(super) fn can_grow_to(&self, file_bytes: u64) -> bool {
         let reserve = (file_bytes / 3).min(self.max_reserve_bytes.unwrap_or(0));
         self.total_bytes.is_none_or(|total| file_bytes + reserve <= total)
     }
@@ -34,11 +34,11 @@ mod tests {
     #[test]
     fn a_file_leaves_a_quarter_of_the_space_or_half_of_what_was_free() {
         for (file, free, longest) in [(100, 3900, 3000), (3600, 400, 3800), (4000, 0, 4000)] {
-            let mut space = Space::default();
+            let mut space = DiskSpace::default();
             space.update(file, Some(free));
             space.update(longest, Some(file + free - longest));
-            assert!(space.admits(longest) && !space.admits(longest + 1), "{file}");
+            assert!(space.can_grow_to(longest) && !space.can_grow_to(longest + 1), "{file}");
         }
-        assert!(Space::default().admits(u64::MAX / 2));
+        assert!(DiskSpace::default().can_grow_to(u64::MAX / 2));
     }
 }

@@ -17,7 +17,7 @@ mod storage;
 mod writer;
 
 pub use self::error::DiskError;
-pub(crate) use self::file_system::SystemFolder;
+pub(crate) use self::file_system::FileStorage;
 pub(crate) use self::load::read;
-pub use self::storage::{Folder, Step, Which};
-pub(crate) use self::writer::{DataFile, Saver, Writer};
+pub use self::storage::{DiskStorage, FileKind, StorageOp};
+pub(crate) use self::writer::{DataFile, DiskHandle, DiskWriter};

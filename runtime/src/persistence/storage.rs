@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use futures::future::LocalBoxFuture;
 
 /// The data directory of one node, which no other process uses.
-pub trait Folder: Send + Sync {
+pub trait DiskStorage: Send + Sync {
     /// The path of the current file, for messages.
     fn path(&self) -> PathBuf;
 
@@ -17,12 +17,12 @@ pub trait Folder: Send + Sync {
     fn free_bytes(&self) -> LocalBoxFuture<'_, Option<u64>>;
 
     /// Executes the steps in order, stopping at the first failure.
-    fn carry_out(&self, steps: Vec<Step>) -> LocalBoxFuture<'_, io::Result<()>>;
+    fn execute(&self, steps: Vec<StorageOp>) -> LocalBoxFuture<'_, io::Result<()>>;
 }
 
 /// Selects a file in the data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Which {
+pub enum FileKind {
     /// The file that the node loads at startup.
     Current,
     /// The file that will replace it.
@@ -31,17 +31,17 @@ pub enum Which {
 
 /// An operation on the data directory.
 #[derive(Debug)]
-pub enum Step {
+pub enum StorageOp {
     /// Appends to a file, and fails unless the file has the given length. Length zero creates the file.
-    Append(Which, u64, Vec<u8>),
+    Append(FileKind, u64, Vec<u8>),
     /// Truncates the current file to this length.
-    Cut(u64),
+    Truncate(u64),
     /// Syncs a file's contents to disk.
-    Sync(Which),
+    Sync(FileKind),
     /// Renames the next file over the current one.
     Replace,
     /// Syncs the directory, which makes a rename durable.
-    SyncNames,
+    SyncDir,
     /// Removes the next file, if there is one.
     Discard,
 }

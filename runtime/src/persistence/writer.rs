@@ -20,20 +20,20 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{error, info, warn};
 
 use super::format;
-use super::free_space::Space;
-use super::storage::{Folder, Step, Which};
+use super::free_space::DiskSpace;
+use super::storage::{DiskStorage, FileKind, StorageOp};
 
 /// The interval between appends. The rest of the one-second durability window is left for the disk.
-const INTERVAL: Duration = Duration::from_millis(250);
+const APPEND_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The interval between rewrite attempts.
-const RETRY: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The time between two measurements of the free space.
-const MEASURE: Duration = Duration::from_secs(1);
+const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A write that takes longer than this is logged.
-const SLOW: Duration = Duration::from_secs(2);
+const SLOW_WRITE: Duration = Duration::from_secs(2);
 
 /// The size at which a block is closed.
 const BLOCK_BYTES: usize = 4 << 20;
@@ -42,12 +42,12 @@ const BLOCK_BYTES: usize = 4 << 20;
 const SLACK_BYTES: u64 = 16 << 10;
 
 /// The maximum number of callers that share one sync.
-const MOST_WAITING: usize = 16_384;
+const MAX_WAITERS: usize = 16_384;
 
 /// A valid data file, as loaded or created at startup.
 pub(crate) struct DataFile {
-    pub(super) folder: Box<dyn Folder>,
-    pub(super) beginning: Vec<u8>,
+    pub(super) storage: Box<dyn DiskStorage>,
+    pub(super) header: Vec<u8>,
     pub(super) length: u64,
     pub(super) checkpoint_bytes: u64,
 }
@@ -56,32 +56,32 @@ type Waiter = oneshot::Sender<Result<(), String>>;
 
 /// A handle for requesting syncs from any thread.
 #[derive(Clone)]
-pub(crate) struct Saver {
-    ask: mpsc::Sender<Waiter>,
+pub(crate) struct DiskHandle {
+    requests: mpsc::Sender<Waiter>,
     /// Set when the node has left with all data in its file.
-    pub(crate) has_left_whole: Arc<AtomicBool>,
+    pub(crate) is_finalized: Arc<AtomicBool>,
     #[cfg_attr(not(any(feature = "http", feature = "metrics", feature = "resp")), allow(dead_code))]
     pub(crate) status: Arc<Mutex<DiskStatus>>,
 }
 
-impl Saver {
+impl DiskHandle {
     /// Waits until everything that the node currently has is on its disk.
-    pub(crate) async fn save(&self) -> Result<(), String> {
-        if self.has_left_whole.load(Ordering::Acquire) {
+    pub(crate) async fn sync(&self) -> Result<(), String> {
+        if self.is_finalized.load(Ordering::Acquire) {
             return Ok(());
         }
         let (waiter, saved) = oneshot::channel();
-        drop(self.ask.send(waiter).await);
+        drop(self.requests.send(waiter).await);
         saved.await.unwrap_or_else(|_| Err("the node stopped before its data file was up to date".to_owned()))
     }
 }
 
-pub(crate) struct Writer {
+pub(crate) struct DiskWriter {
     node: NodeId,
     shared: Arc<Shared>,
     file: DataFile,
-    asked: mpsc::Receiver<Waiter>,
-    waiting: Vec<Waiter>,
+    requests: mpsc::Receiver<Waiter>,
+    waiters: Vec<Waiter>,
     due_at: Instant,
     /// The failure that left the file incomplete, if any.
     failure: Option<String>,
@@ -89,44 +89,44 @@ pub(crate) struct Writer {
     retry_at: Option<Instant>,
     /// The data's memory usage at the last checkpoint.
     memory_bytes: u64,
-    space: Space,
+    space: DiskSpace,
     measure_at: Instant,
     status: Arc<Mutex<DiskStatus>>,
 }
 
-impl Writer {
+impl DiskWriter {
     /// Runs the writer on this thread until the returned set is dropped.
-    pub(crate) fn spawn(node: NodeId, shared: Arc<Shared>, file: DataFile) -> (Saver, JoinSet<()>) {
-        let (ask, asked) = mpsc::channel(MOST_WAITING);
+    pub(crate) fn spawn(node: NodeId, shared: Arc<Shared>, file: DataFile) -> (DiskHandle, JoinSet<()>) {
+        let (sender, receiver) = mpsc::channel(MAX_WAITERS);
         let status = Arc::default();
         let writer = Self {
             status: Arc::clone(&status),
             node,
             shared,
-            asked,
-            waiting: Vec::new(),
+            requests: receiver,
+            waiters: Vec::new(),
             due_at: Instant::now(),
             failure: None,
             retry_at: None,
             memory_bytes: file.checkpoint_bytes,
-            space: Space::default(),
+            space: DiskSpace::default(),
             measure_at: Instant::now(),
             file,
         };
         let mut task = JoinSet::new();
         task.spawn_local(writer.run());
-        (Saver { ask, has_left_whole: Arc::default(), status }, task)
+        (DiskHandle { requests: sender, is_finalized: Arc::default(), status }, task)
     }
 
     async fn run(mut self) {
-        while timeout_at(self.due_at, self.asked.recv_many(&mut self.waiting, MOST_WAITING)).await != Ok(0) {
-            let was_sound = self.failure.is_none();
+        while timeout_at(self.due_at, self.requests.recv_many(&mut self.waiters, MAX_WAITERS)).await != Ok(0) {
+            let was_healthy = self.failure.is_none();
             self.write_once().await;
             // The append failed, but a rewrite may still succeed for the waiting callers.
-            if was_sound && self.failure.is_some() {
+            if was_healthy && self.failure.is_some() {
                 self.write_once().await;
             }
-            self.answer();
+            self.reply_to_waiters();
         }
     }
 
@@ -134,23 +134,23 @@ impl Writer {
         if self.measure_at <= Instant::now() {
             self.measure().await;
         }
-        let wants_new = self.wants_new_file();
+        let needs_rewrite = self.needs_rewrite();
         let (journal, checkpoint) =
-            self.shared.write(|state, _| (state.take_journal(), wants_new.then(|| Checkpoint::begin(state))));
+            self.shared.write(|state, _| (state.take_journal(), needs_rewrite.then(|| Checkpoint::begin(state))));
         self.append(journal, drop).await;
         if let Some(checkpoint) = checkpoint.flatten() {
-            self.renew(checkpoint).await;
+            self.rewrite(checkpoint).await;
         }
     }
 
     async fn measure(&mut self) {
-        let free_bytes = self.file.folder.free_bytes().await;
+        let free_bytes = self.file.storage.free_bytes().await;
         self.space.update(self.file.length, free_bytes);
         self.status.lock().free_bytes = free_bytes;
-        self.measure_at = Instant::now() + MEASURE;
+        self.measure_at = Instant::now() + MEASURE_INTERVAL;
     }
 
-    fn wants_new_file(&self) -> bool {
+    fn needs_rewrite(&self) -> bool {
         let DataFile { length, checkpoint_bytes, .. } = self.file;
         let (memory_bytes, is_leaving) = self.shared.read(|state, _| (state.data_bytes() as u64, state.is_closed()));
         if is_leaving {
@@ -161,53 +161,53 @@ impl Writer {
         (self.failure.is_some() || has_grown || has_shrunk) && self.retry_at.is_none_or(|at| at <= Instant::now())
     }
 
-    /// Appends a journal to the current file, and passes each block to `pass_on`.
-    async fn append(&mut self, journal: Journal, mut pass_on: impl FnMut(Vec<u8>)) {
-        self.due_at = Instant::now() + INTERVAL;
+    /// Appends a journal to the current file, and passes each block to `on_block`.
+    async fn append(&mut self, journal: Journal, mut on_block: impl FnMut(Vec<u8>)) {
+        self.due_at = Instant::now() + APPEND_INTERVAL;
         if journal.has_gap() {
-            self.fail(&too_slow());
+            self.fail(&too_slow_error());
         }
-        let (mut pages, before) = (journal.into_pages(), self.file.length);
-        while let Some(block) = gather(&mut pages).await {
+        let (mut records, before) = (journal.into_pages(), self.file.length);
+        while let Some(block) = collect_block(&mut records).await {
             if self.failure.is_none() {
-                match self.write(Which::Current, self.file.length, &block).await {
+                match self.write(FileKind::Current, self.file.length, &block).await {
                     Ok(length) => self.file.length = length,
                     Err(error) => self.fail(&error),
                 }
             }
-            pass_on(block);
+            on_block(block);
         }
         // If there was nothing to write, check that the file still exists before confirming a sync.
         if self.failure.is_none()
             && self.file.length == before
-            && !self.waiting.is_empty()
-            && let Err(error) = self.carry_out(vec![Step::Append(Which::Current, before, Vec::new())]).await
+            && !self.waiters.is_empty()
+            && let Err(error) = self.execute(vec![StorageOp::Append(FileKind::Current, before, Vec::new())]).await
         {
             self.fail(&error);
         }
         if self.failure.is_none() {
-            self.answer();
+            self.reply_to_waiters();
         }
     }
 
-    fn answer(&mut self) {
+    fn reply_to_waiters(&mut self) {
         if self.failure.is_none() {
             self.shared.write(|state, _| state.handle_saved(self.file.length));
         }
         let mut status = self.status.lock();
         status.has_write_failed = self.failure.is_some();
         status.has_rewrite_failed = self.retry_at.is_some();
-        for waiter in self.waiting.drain(..) {
+        for waiter in self.waiters.drain(..) {
             drop(waiter.send(self.failure.clone().map_or(Ok(()), Err)));
         }
     }
 
     /// Rewrites the file, or records the failure.
-    async fn renew(&mut self, checkpoint: Checkpoint) {
-        let path = self.file.folder.path();
+    async fn rewrite(&mut self, checkpoint: Checkpoint) {
+        let path = self.file.storage.path();
         if let Err(error) = self.write_next(checkpoint).await {
-            drop(self.file.folder.carry_out(vec![Step::Discard]).await);
-            if self.retry_at.replace(Instant::now() + RETRY).is_none() && self.failure.is_none() {
+            drop(self.file.storage.execute(vec![StorageOp::Discard]).await);
+            if self.retry_at.replace(Instant::now() + RETRY_INTERVAL).is_none() && self.failure.is_none() {
                 warn!(node = %self.node, "{} keeps growing, because this node cannot write a compacted file next to \
                     it: {error}. Free up space for four times the size of the data", path.display());
             }
@@ -219,83 +219,83 @@ impl Writer {
     async fn write_next(&mut self, mut checkpoint: Checkpoint) -> io::Result<()> {
         let shared = Arc::clone(&self.shared);
         let memory_bytes = shared.read(|state, _| state.data_bytes() as u64);
-        let beginning = self.file.beginning.clone();
-        let (mut length, mut meanwhile) = (beginning.len() as u64, Vec::new());
-        self.carry_out(vec![Step::Discard, Step::Append(Which::Next, 0, beginning)]).await?;
-        let mut pages = std::iter::from_fn(|| shared.read(|state, _| checkpoint.next_page(state)));
-        while let Some(block) = gather(&mut pages).await {
-            length = self.write(Which::Next, length, &block).await?;
-            self.keep_up(&mut meanwhile).await?;
+        let header = self.file.header.clone();
+        let (mut length, mut backlog) = (header.len() as u64, Vec::new());
+        self.execute(vec![StorageOp::Discard, StorageOp::Append(FileKind::Next, 0, header)]).await?;
+        let mut records = std::iter::from_fn(|| shared.read(|state, _| checkpoint.next_records(state)));
+        while let Some(block) = collect_block(&mut records).await {
+            length = self.write(FileKind::Next, length, &block).await?;
+            self.append_during_rewrite(&mut backlog).await?;
         }
         let checkpoint_bytes = length;
-        let mut meanwhile = meanwhile.into_iter();
-        while let Some(block) = gather(&mut meanwhile).await {
-            length = self.write(Which::Next, length, &block).await?;
+        let mut backlog = backlog.into_iter();
+        while let Some(block) = collect_block(&mut backlog).await {
+            length = self.write(FileKind::Next, length, &block).await?;
         }
         // The empty block marks the file as complete.
-        length = self.write(Which::Next, length, &[]).await?;
-        self.carry_out(vec![Step::Replace, Step::SyncNames]).await.inspect_err(|error| self.fail(error))?;
+        length = self.write(FileKind::Next, length, &[]).await?;
+        self.execute(vec![StorageOp::Replace, StorageOp::SyncDir]).await.inspect_err(|error| self.fail(error))?;
         (self.file.length, self.file.checkpoint_bytes, self.memory_bytes) = (length, checkpoint_bytes, memory_bytes);
-        self.space = Space::default();
+        self.space = DiskSpace::default();
         self.measure_at = Instant::now();
         Ok(())
     }
 
     /// Appends to the current file during a rewrite, and collects the same blocks for the next file.
-    async fn keep_up(&mut self, meanwhile: &mut Vec<Vec<u8>>) -> io::Result<()> {
-        self.waiting.extend(std::iter::from_fn(|| self.asked.try_recv().ok()).take(MOST_WAITING));
+    async fn append_during_rewrite(&mut self, backlog: &mut Vec<Vec<u8>>) -> io::Result<()> {
+        self.waiters.extend(std::iter::from_fn(|| self.requests.try_recv().ok()).take(MAX_WAITERS));
         let journal = self.shared.write(|state, _| state.take_journal());
         let has_gap = journal.has_gap();
-        self.append(journal, |block| meanwhile.push(block)).await;
-        if has_gap { Err(too_slow()) } else { Ok(()) }
+        self.append(journal, |block| backlog.push(block)).await;
+        if has_gap { Err(too_slow_error()) } else { Ok(()) }
     }
 
     /// Writes and syncs a block. Returns the new length of the file.
-    async fn write(&self, file: Which, at: u64, content: &[u8]) -> io::Result<u64> {
-        let block = format::block(at, content);
+    async fn write(&self, file: FileKind, at: u64, content: &[u8]) -> io::Result<u64> {
+        let block = format::encode_block(at, content);
         let length = at + block.len() as u64;
-        if file == Which::Current && !self.space.admits(length) {
+        if file == FileKind::Current && !self.space.can_grow_to(length) {
             return Err(io::Error::other(
                 "the volume is nearly full, and the remaining space is reserved for compaction",
             ));
         }
-        self.carry_out(vec![Step::Append(file, at, block), Step::Sync(file)]).await.map(|()| length)
+        self.execute(vec![StorageOp::Append(file, at, block), StorageOp::Sync(file)]).await.map(|()| length)
     }
 
-    async fn carry_out(&self, steps: Vec<Step>) -> io::Result<()> {
-        let mut done = pin!(self.file.folder.carry_out(steps));
-        if let Ok(done) = timeout(SLOW, &mut done).await {
+    async fn execute(&self, ops: Vec<StorageOp>) -> io::Result<()> {
+        let mut done = pin!(self.file.storage.execute(ops));
+        if let Ok(done) = timeout(SLOW_WRITE, &mut done).await {
             return done;
         }
-        warn!(node = %self.node, "the disk of {} is slow: one write has taken over {SLOW:?}. The node keeps serving, \
-            but its data file is behind", self.file.folder.path().display());
+        warn!(node = %self.node, "the disk of {} is slow: one write has taken over {SLOW_WRITE:?}. The node keeps serving, \
+            but its data file is behind", self.file.storage.path().display());
         done.await
     }
 
     fn fail(&mut self, error: &io::Error) {
-        let words = format!("{} cannot be written: {error}", self.file.folder.path().display());
+        let message = format!("{} cannot be written: {error}", self.file.storage.path().display());
         if self.failure.is_none() {
-            error!(node = %self.node, "{words}. The node keeps serving from memory, and tries to write a new file \
-                every {RETRY:?}. Do not stop all nodes until that succeeds; if the disk is full, delete data or free \
+            error!(node = %self.node, "{message}. The node keeps serving from memory, and tries to write a new file \
+                every {RETRY_INTERVAL:?}. Do not stop all nodes until that succeeds; if the disk is full, delete data or free \
                 up space");
         }
-        self.failure = Some(words);
+        self.failure = Some(message);
     }
 }
 
 /// Collects the content of the next block, yielding to the node's other tasks between pages.
-async fn gather(pages: &mut impl Iterator<Item = Vec<u8>>) -> Option<Vec<u8>> {
-    let mut block = pages.find(|page| !page.is_empty())?;
+async fn collect_block(records: &mut impl Iterator<Item = Vec<u8>>) -> Option<Vec<u8>> {
+    let mut block = records.find(|record| !record.is_empty())?;
     while block.len() < BLOCK_BYTES
-        && let Some(page) = pages.next()
+        && let Some(record) = records.next()
     {
-        block.extend(page);
+        block.extend(record);
         yield_now().await;
     }
     Some(block)
 }
 
-fn too_slow() -> io::Error {
+fn too_slow_error() -> io::Error {
     io::Error::other("the disk cannot keep up with the writes")
 }
 

@@ -19,42 +19,42 @@ use tokio::time::Instant;
 
 use super::backend::Backend;
 use super::connect::{Connection, Dialer};
-use super::connection::{Link, Pause};
-use super::error::Fault;
+use super::connection::{ReconnectBackoff, RedisLink};
+use super::error::RedisFault;
 use super::{options, reply};
 
 /// The longest single blocking call, as a multiple of the command timeout. The call is then repeated, so that a missing
 /// reply reveals a dead connection.
-const WAITS: u32 = 10;
+const MAX_BLOCK_FACTOR: u32 = 10;
 
 /// How late Redis may notice that a pop has timed out.
-const LATE: Duration = Duration::from_millis(200);
+const TIMEOUT_SLACK: Duration = Duration::from_millis(200);
 
 /// The shortest timeout that can be passed to Redis. A shorter one would block forever.
-const SHORTEST: Duration = Duration::from_millis(1);
+const MIN_BLOCK_TIMEOUT: Duration = Duration::from_millis(1);
 
 /// How long to wait for the reply to a cancelled pop, so that its element can be pushed back.
-const PATIENCE: Duration = Duration::from_mins(1);
+const CANCEL_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The maximum number of idle connections.
-const IDLE: usize = 16;
+const MAX_IDLE_CONNECTIONS: usize = 16;
 
 /// The end of the list that a pop takes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Side {
+pub(super) enum ListEnd {
     Left,
     Right,
 }
 
-impl Side {
-    fn blocking_pop(self) -> &'static str {
+impl ListEnd {
+    fn pop_command(self) -> &'static str {
         match self {
             Self::Left => "BLPOP",
             Self::Right => "BRPOP",
         }
     }
 
-    fn push(self) -> &'static str {
+    fn push_command(self) -> &'static str {
         match self {
             Self::Left => "LPUSH",
             Self::Right => "RPUSH",
@@ -66,40 +66,40 @@ type Popped = Option<(Bytes, Bytes)>;
 
 /// The result of a pop, in transit to the caller.
 #[derive(Debug)]
-struct Handed {
+struct PopDelivery {
     popped: Popped,
     /// Confirms that the caller has received it.
-    taken: oneshot::Sender<()>,
+    ack: oneshot::Sender<()>,
 }
 
-impl Handed {
-    fn take(self) -> Popped {
+impl PopDelivery {
+    fn accept(self) -> Popped {
         // The pop's task waits for this confirmation.
-        let _ = self.taken.send(());
+        let _ = self.ack.send(());
         self.popped
     }
 }
 
-type Told = Result<Handed, Fault>;
+type PopResult = Result<PopDelivery, RedisFault>;
 
 /// A connection for pops.
 #[derive(Debug)]
-struct Door {
+struct PopConnection {
     connection: Connection,
     /// The connection's `CLIENT ID`.
-    id: i64,
+    client_id: i64,
     /// The number of the command connection when this one was opened. If that has changed, this one may lead to the
     /// previous server.
-    link: u64,
+    link_generation: u64,
 }
 
-impl Door {
+impl PopConnection {
     /// Whether Redis responds on this connection.
-    async fn stands(&mut self, limit: Duration) -> bool {
+    async fn is_alive(&mut self, limit: Duration) -> bool {
         match tokio::time::timeout(limit, redis::cmd("PING").query_async::<Value>(&mut self.connection)).await {
             Ok(Ok(_)) => true,
             // A permission error is still a reply, so the connection is alive.
-            Ok(Err(error)) => matches!(Fault::of(&error), Fault::Refused { .. }),
+            Ok(Err(error)) => matches!(RedisFault::classify(&error), RedisFault::Rejected { .. }),
             Err(_) => false,
         }
     }
@@ -107,50 +107,50 @@ impl Door {
 
 /// The connections for blocking pops.
 #[derive(Debug)]
-pub(super) struct Pops {
+pub(super) struct PopPool {
     dialer: Dialer,
-    idle: Mutex<Vec<Door>>,
-    pub(super) open: Arc<AtomicUsize>,
+    idle: Mutex<Vec<PopConnection>>,
+    pub(super) active: Arc<AtomicUsize>,
 }
 
 /// A guard that counts one pop in progress.
 #[derive(Debug)]
-struct Counted(Arc<AtomicUsize>);
+struct ActivePopGuard(Arc<AtomicUsize>);
 
-impl Drop for Counted {
+impl Drop for ActivePopGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::AcqRel);
     }
 }
 
-impl Pops {
+impl PopPool {
     pub(super) fn new(dialer: Dialer) -> Self {
-        Self { dialer, idle: Mutex::new(Vec::new()), open: Arc::new(AtomicUsize::new(0)) }
+        Self { dialer, idle: Mutex::new(Vec::new()), active: Arc::new(AtomicUsize::new(0)) }
     }
 }
 
 /// Pops from the first of these keys that has an element, or waits for one.
 pub(super) async fn pop(
     backend: &Arc<Backend>,
-    side: Side,
+    list_end: ListEnd,
     keys: Vec<Bytes>,
     timeout: Duration,
 ) -> Result<Popped, Error> {
-    let open = &backend.pops.open;
-    let _counted = Counted(Arc::clone(open));
-    let before = open.fetch_add(1, Ordering::AcqRel);
+    let active = &backend.pops.active;
+    let _guard = ActivePopGuard(Arc::clone(active));
+    let before = active.fetch_add(1, Ordering::AcqRel);
     backend.limits.check_blocked_pops(before)?;
-    let door = door(backend).await?;
-    let (tell, told) = oneshot::channel();
-    let physical = keys.iter().map(|key| backend.key(key)).collect();
+    let pooled = checkout(backend).await?;
+    let (sender, receiver) = oneshot::channel();
+    let prefixed = keys.iter().map(|key| backend.prefixed(key)).collect();
     let grace = backend.timeouts.command;
-    let (link, backend_of_pop) = (Arc::clone(&backend.link), Arc::downgrade(backend));
-    let pop = Pop { backend: backend_of_pop, link, door, side, timeout, grace };
-    tokio::spawn(pop.run(physical, tell));
-    match told.await {
-        Ok(Ok(handed)) => {
-            let logical = |key: Bytes| key.slice(backend.prefix.len().min(key.len())..);
-            Ok(handed.take().map(|(key, element)| (logical(key), element)))
+    let (link, weak_backend) = (Arc::clone(&backend.link), Arc::downgrade(backend));
+    let pop = PopTask { backend: weak_backend, link, pooled, list_end, timeout, grace };
+    tokio::spawn(pop.run(prefixed, sender));
+    match receiver.await {
+        Ok(Ok(delivery)) => {
+            let unprefixed = |key: Bytes| key.slice(backend.prefix.len().min(key.len())..);
+            Ok(delivery.accept().map(|(key, element)| (unprefixed(key), element)))
         }
         Ok(Err(fault)) => {
             let keys: Vec<&[u8]> = keys.iter().map(AsRef::as_ref).collect();
@@ -161,103 +161,108 @@ pub(super) async fn pop(
 }
 
 /// Returns a pooled connection if it is still alive, or else opens a new one.
-async fn door(backend: &Backend) -> Result<Door, Error> {
-    let link = backend.link.number();
-    let kept = {
+async fn checkout(backend: &Backend) -> Result<PopConnection, Error> {
+    let generation = backend.link.generation();
+    let idle_connection = {
         let mut idle = backend.pops.idle.lock();
-        idle.retain(|door| door.link == link);
+        idle.retain(|pooled| pooled.link_generation == generation);
         idle.pop()
     };
-    if let Some(mut door) = kept {
-        if door.stands(backend.timeouts.command).await {
-            return Ok(door);
+    if let Some(mut pooled) = idle_connection {
+        if pooled.is_alive(backend.timeouts.command).await {
+            return Ok(pooled);
         }
         // The other pooled connections have probably failed for the same reason.
         backend.pops.idle.lock().clear();
     }
-    open_door(backend, link).await
+    open_connection(backend, generation).await
 }
 
-async fn open_door(backend: &Backend, link: u64) -> Result<Door, Error> {
+async fn open_connection(backend: &Backend, generation: u64) -> Result<PopConnection, Error> {
     let opened = async {
         let mut connection = backend.pops.dialer.open().await?;
-        let id = redis::cmd("CLIENT").arg("ID").query_async(&mut connection).await?;
-        Ok(Door { connection, id, link })
+        let client_id = redis::cmd("CLIENT").arg("ID").query_async(&mut connection).await?;
+        Ok(PopConnection { connection, client_id, link_generation: generation })
     };
-    opened.await.map_err(|error| options::not_connected(&backend.address, &error))
+    opened.await.map_err(|error| options::connect_error(&backend.description, &error))
 }
 
 /// A pop in progress.
-struct Pop {
+struct PopTask {
     backend: Weak<Backend>,
     /// Keeps the command connection open until the pop ends, even if the last handle is dropped first.
-    link: Arc<Link>,
-    door: Door,
-    side: Side,
+    link: Arc<RedisLink>,
+    pooled: PopConnection,
+    list_end: ListEnd,
     /// How long to block. Zero means forever.
     timeout: Duration,
     /// How much longer than that the reply may take.
     grace: Duration,
 }
 
-impl Pop {
+impl PopTask {
     /// Waits for an element, or until the caller cancels.
-    async fn run(self, keys: Vec<Vec<u8>>, mut tell: oneshot::Sender<Told>) {
-        let begun = Instant::now();
+    async fn run(self, keys: Vec<Vec<u8>>, mut sender: oneshot::Sender<PopResult>) {
+        let started_at = Instant::now();
         loop {
-            let left =
-                if self.timeout.is_zero() { Duration::MAX } else { self.timeout.saturating_sub(begun.elapsed()) };
-            let wait = left.min(self.grace * WAITS).max(SHORTEST);
-            let mut command = redis::cmd(self.side.blocking_pop());
+            let remaining =
+                if self.timeout.is_zero() { Duration::MAX } else { self.timeout.saturating_sub(started_at.elapsed()) };
+            let wait = remaining.min(self.grace * MAX_BLOCK_FACTOR).max(MIN_BLOCK_TIMEOUT);
+            let mut command = redis::cmd(self.list_end.pop_command());
             command.arg(&keys).arg(wait.as_secs_f64());
-            let mut connection = self.door.connection.clone();
+            let mut connection = self.pooled.connection.clone();
             let popping = command.query_async::<Value>(&mut connection);
             tokio::pin!(popping);
-            let answered = tokio::select! {
+            let result = tokio::select! {
                 biased;
-                answered = tokio::time::timeout(wait + self.grace + LATE, &mut popping) => answered.ok(),
-                () = tell.closed() => None,
+                result = tokio::time::timeout(wait + self.grace + TIMEOUT_SLACK, &mut popping) => result.ok(),
+                () = sender.closed() => None,
             };
-            let Some(answered) = answered else {
+            let Some(result) = result else {
                 // Either Redis timed out, or the caller has cancelled and this error goes nowhere.
-                let _ = tell.send(Err(Fault::Silent { waited: self.grace }));
-                if let Some(answer) = self.call_off(popping).await {
-                    self.end(reply::popped(answer).ok().flatten(), true).await;
+                let _ = sender.send(Err(RedisFault::TimedOut { waited: self.grace }));
+                if let Some(response) = self.cancel(popping).await {
+                    self.finish(reply::popped(response).ok().flatten(), true).await;
                 }
                 return;
             };
-            let popped = answered.map_err(|error| Fault::of(&error)).and_then(reply::popped);
-            if matches!(popped, Ok(None)) && (self.timeout.is_zero() || begun.elapsed() < self.timeout) {
+            let popped = result.map_err(|error| RedisFault::classify(&error)).and_then(reply::popped);
+            if matches!(popped, Ok(None)) && (self.timeout.is_zero() || started_at.elapsed() < self.timeout) {
                 continue;
             }
             // Do not reuse the connection after an error: it may be broken, or its server may have become a replica.
-            let is_whole = popped.is_ok();
-            let untaken = hand_over(tell, popped).await;
-            return self.end(untaken, is_whole).await;
+            let is_reusable = popped.is_ok();
+            let undelivered = deliver(sender, popped).await;
+            return self.finish(undelivered, is_reusable).await;
         }
     }
 
     /// Unblocks the pop and returns its reply. Returns `None` if Redis is unreachable or does not reply within
-    /// [`PATIENCE`].
-    async fn call_off(&self, mut popping: Pin<&mut impl Future<Output = RedisResult<Value>>>) -> Option<Value> {
+    /// [`CANCEL_TIMEOUT`].
+    async fn cancel(&self, mut popping: Pin<&mut impl Future<Output = RedisResult<Value>>>) -> Option<Value> {
         let mut unblock = redis::cmd("CLIENT");
-        unblock.arg("UNBLOCK").arg(self.door.id);
-        let (mut pause, begun) = (Pause::new(), Instant::now());
-        while begun.elapsed() < PATIENCE {
-            let asked = tokio::select! {
+        unblock.arg("UNBLOCK").arg(self.pooled.client_id);
+        let (mut backoff, started_at) = (ReconnectBackoff::new(), Instant::now());
+        while started_at.elapsed() < CANCEL_TIMEOUT {
+            let unblocked = tokio::select! {
                 biased;
-                answer = &mut popping => return answer.ok(),
-                asked = self.link.ask(&unblock) => asked,
+                response = &mut popping => return response.ok(),
+                unblocked = self.link.query(&unblock) => unblocked,
             };
-            match asked {
+            match unblocked {
                 // Only the pop's reply shows whether it worked: the pop or its reply may still be in flight.
-                Ok(_) | Err(Fault::Silent { .. } | Fault::Lost(_)) => {}
-                Err(Fault::Unreachable { .. } | Fault::Refused { .. } | Fault::Strange(_) | Fault::NameInUse(_)) => {
+                Ok(_) | Err(RedisFault::TimedOut { .. } | RedisFault::Disconnected(_)) => {}
+                Err(
+                    RedisFault::Unreachable { .. }
+                    | RedisFault::Rejected { .. }
+                    | RedisFault::UnexpectedReply(_)
+                    | RedisFault::NameInUse(_),
+                ) => {
                     return None;
                 }
             }
-            if let Ok(answer) = tokio::time::timeout(pause.next(), &mut popping).await {
-                return answer.ok();
+            if let Ok(response) = tokio::time::timeout(backoff.next_delay(), &mut popping).await {
+                return response.ok();
             }
         }
         tracing::warn!(
@@ -268,36 +273,36 @@ impl Pop {
     }
 
     /// Pushes back an undelivered element, and pools the connection if it is reusable.
-    async fn end(self, untaken: Popped, is_whole: bool) {
-        if let Some((key, element)) = untaken {
-            self.put_back(&key, &element).await;
+    async fn finish(self, undelivered: Popped, is_reusable: bool) {
+        if let Some((key, element)) = undelivered {
+            self.requeue(&key, &element).await;
         }
         let Some(backend) = self.backend.upgrade() else { return };
         let mut idle = backend.pops.idle.lock();
-        if is_whole && idle.len() < IDLE {
-            idle.push(self.door);
+        if is_reusable && idle.len() < MAX_IDLE_CONNECTIONS {
+            idle.push(self.pooled);
         }
     }
 
-    async fn put_back(&self, key: &[u8], element: &[u8]) {
-        let mut push = redis::cmd(self.side.push());
+    async fn requeue(&self, key: &[u8], element: &[u8]) {
+        let mut push = redis::cmd(self.list_end.push_command());
         push.arg(key).arg(element);
-        let mut pause = Pause::new();
-        while let Err(fault) = self.link.ask(&push).await {
-            if !fault.may_be_repeated() || self.backend.strong_count() == 0 {
+        let mut backoff = ReconnectBackoff::new();
+        while let Err(fault) = self.link.query(&push).await {
+            if !fault.is_retryable() || self.backend.strong_count() == 0 {
                 let key = key.escape_ascii();
                 return tracing::error!(?fault, %key, "a blocking pop removed an element after its caller had \
                     cancelled, and could not push it back");
             }
-            tokio::time::sleep(pause.next()).await;
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 }
 
 /// Delivers the result to the caller. Returns the element if the caller did not receive it.
-async fn hand_over(tell: oneshot::Sender<Told>, popped: Result<Popped, Fault>) -> Popped {
+async fn deliver(sender: oneshot::Sender<PopResult>, popped: Result<Popped, RedisFault>) -> Popped {
     let element = popped.as_ref().ok().cloned().flatten();
-    let (taken, was_taken) = oneshot::channel();
-    let told = tell.send(popped.map(|popped| Handed { popped, taken }));
-    if told.is_ok() && was_taken.await.is_ok() { None } else { element }
+    let (ack, acked) = oneshot::channel();
+    let sent = sender.send(popped.map(|popped| PopDelivery { popped, ack }));
+    if sent.is_ok() && acked.await.is_ok() { None } else { element }
 }

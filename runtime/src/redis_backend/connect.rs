@@ -31,27 +31,27 @@ const KEEPALIVE: (Duration, Duration, u32) = (Duration::from_secs(10), Duration:
 
 /// How long sent bytes may stay unacknowledged.
 #[cfg(target_os = "linux")]
-const UNACKNOWLEDGED: Duration = Duration::from_secs(25);
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// The ping interval for detecting the end of a connection opened by a caller-supplied client.
-const QUESTIONS: Duration = Duration::from_millis(500);
+const PING_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Opens connections to one Redis.
 #[derive(Debug, Clone)]
 pub(super) struct Dialer {
     info: ConnectionInfo,
-    way: Way,
+    mode: DialMode,
     timeout: Duration,
 }
 
 #[derive(Clone)]
-enum Way {
+enum DialMode {
     Plain,
     Tls(TlsConnector),
     Client(Box<Client>),
 }
 
-impl std::fmt::Debug for Way {
+impl std::fmt::Debug for DialMode {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Plain => "Plain",
@@ -65,28 +65,28 @@ impl std::fmt::Debug for Way {
 #[derive(Debug, Clone)]
 pub(super) struct Connection {
     commands: MultiplexedConnection,
-    ended: CancellationToken,
-    _carrier: Arc<AbortOnDropHandle<()>>,
+    closed: CancellationToken,
+    _driver: Arc<AbortOnDropHandle<()>>,
 }
 
 impl Connection {
-    fn new(commands: MultiplexedConnection, carry: impl Future<Output = ()> + Send + 'static) -> Self {
-        let ended = CancellationToken::new();
-        let end = ended.clone().drop_guard();
-        let carrier = tokio::spawn(async move {
-            carry.await;
-            drop(end);
+    fn new(commands: MultiplexedConnection, driver: impl Future<Output = ()> + Send + 'static) -> Self {
+        let closed = CancellationToken::new();
+        let guard = closed.clone().drop_guard();
+        let task = tokio::spawn(async move {
+            driver.await;
+            drop(guard);
         });
-        Self { commands, ended, _carrier: Arc::new(AbortOnDropHandle::new(carrier)) }
+        Self { commands, closed, _driver: Arc::new(AbortOnDropHandle::new(task)) }
     }
 
-    pub(super) fn has_ended(&self) -> bool {
-        self.ended.is_cancelled()
+    pub(super) fn is_closed(&self) -> bool {
+        self.closed.is_cancelled()
     }
 
     /// Returns when the connection ends.
-    pub(super) fn end(&self) -> impl Future<Output = ()> + Send + use<> {
-        self.ended.clone().cancelled_owned()
+    pub(super) fn wait_closed(&self) -> impl Future<Output = ()> + Send + use<> {
+        self.closed.clone().cancelled_owned()
     }
 }
 
@@ -111,33 +111,33 @@ impl ConnectionLike for Connection {
 
 impl Dialer {
     /// Creates a dialer for the address of a caller-supplied client.
-    pub(super) fn of(client: &Client, timeout: Duration) -> Self {
+    pub(super) fn from_client(client: &Client, timeout: Duration) -> Self {
         let info = client.get_connection_info().clone();
-        let way = match info.addr() {
-            ConnectionAddr::TcpTls { .. } => Way::Client(Box::new(client.clone())),
-            _ => Way::Plain,
+        let mode = match info.addr() {
+            ConnectionAddr::TcpTls { .. } => DialMode::Client(Box::new(client.clone())),
+            _ => DialMode::Plain,
         };
-        Self { info, way, timeout }
+        Self { info, mode, timeout }
     }
 
     /// Creates a dialer for an address. With TLS, certificates are verified against the system's roots and the PEM
     /// certificates in `roots`.
-    pub(super) fn to(info: ConnectionInfo, roots: Option<&[u8]>, timeout: Duration) -> io::Result<Self> {
-        let way = match info.addr() {
+    pub(super) fn from_info(info: ConnectionInfo, roots: Option<&[u8]>, timeout: Duration) -> io::Result<Self> {
+        let mode = match info.addr() {
             ConnectionAddr::TcpTls { insecure: true, .. } => {
                 return Err(io::Error::new(
                     ErrorKind::Unsupported,
                     "certificates are always verified; remove `#insecure`",
                 ));
             }
-            ConnectionAddr::TcpTls { .. } => Way::Tls(connector(roots)?),
-            _ => Way::Plain,
+            ConnectionAddr::TcpTls { .. } => DialMode::Tls(tls_connector(roots)?),
+            _ => DialMode::Plain,
         };
-        Ok(Self { info, way, timeout })
+        Ok(Self { info, mode, timeout })
     }
 
     /// Host and port, or a path.
-    pub(super) fn place(&self) -> String {
+    pub(super) fn endpoint(&self) -> String {
         self.info.addr().to_string()
     }
 
@@ -149,35 +149,37 @@ impl Dialer {
     pub(super) async fn open(&self) -> RedisResult<Connection> {
         // Commands have their own timeouts.
         let config = AsyncConnectionConfig::new().set_connection_timeout(Some(self.timeout)).set_response_timeout(None);
-        self.in_time(async {
-            if let Way::Client(client) = &self.way {
+        self.with_timeout(async {
+            if let DialMode::Client(client) = &self.mode {
                 let commands = client.get_multiplexed_async_connection_with_config(&config).await?;
-                return Ok(Connection::new(commands.clone(), ask_until_it_ends(commands)));
+                return Ok(Connection::new(commands.clone(), ping_until_closed(commands)));
             }
             let settings = self.info.redis_settings();
-            let (commands, carry) =
-                MultiplexedConnection::new_with_config(settings, self.stream().await?, config).await?;
-            Ok(Connection::new(commands, carry))
+            let (commands, driver) =
+                MultiplexedConnection::new_with_config(settings, self.open_stream().await?, config).await?;
+            Ok(Connection::new(commands, driver))
         })
         .await
     }
 
     /// Opens a pub/sub connection.
-    pub(super) async fn listen(&self) -> RedisResult<PubSub> {
-        self.in_time(async {
-            match &self.way {
-                Way::Client(client) => client.get_async_pubsub().await,
-                Way::Plain | Way::Tls(_) => PubSub::new(self.info.redis_settings(), self.stream().await?).await,
+    pub(super) async fn open_pubsub(&self) -> RedisResult<PubSub> {
+        self.with_timeout(async {
+            match &self.mode {
+                DialMode::Client(client) => client.get_async_pubsub().await,
+                DialMode::Plain | DialMode::Tls(_) => {
+                    PubSub::new(self.info.redis_settings(), self.open_stream().await?).await
+                }
             }
         })
         .await
     }
 
-    async fn in_time<T>(&self, open: impl Future<Output = RedisResult<T>>) -> RedisResult<T> {
+    async fn with_timeout<T>(&self, open: impl Future<Output = RedisResult<T>>) -> RedisResult<T> {
         timeout(self.timeout, open).await.unwrap_or_else(|_| Err(io::Error::from(ErrorKind::TimedOut).into()))
     }
 
-    async fn stream(&self) -> io::Result<Box<dyn Stream>> {
+    async fn open_stream(&self) -> io::Result<Box<dyn Stream>> {
         let (host, port) = match self.info.addr() {
             ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } => (host, *port),
             #[cfg(unix)]
@@ -190,8 +192,8 @@ impl Dialer {
             }
         };
         let stream = TcpStream::connect((host.as_str(), port)).await?;
-        watch_over(&stream)?;
-        let Way::Tls(connector) = &self.way else { return Ok(Box::new(stream)) };
+        configure_socket(&stream)?;
+        let DialMode::Tls(connector) = &self.mode else { return Ok(Box::new(stream)) };
         let name =
             ServerName::try_from(host.clone()).map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?;
         Ok(Box::new(connector.connect(name, stream).await?))
@@ -203,28 +205,28 @@ trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// Configures the kernel to close the connection when the other side stops responding.
-fn watch_over(stream: &TcpStream) -> io::Result<()> {
+fn configure_socket(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let (silence, pause, most) = KEEPALIVE;
+    let (idle, interval, retries) = KEEPALIVE;
     let socket = SockRef::from(stream);
-    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(silence).with_interval(pause).with_retries(most))?;
+    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(idle).with_interval(interval).with_retries(retries))?;
     #[cfg(target_os = "linux")]
-    socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED))?;
+    socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))?;
     Ok(())
 }
 
-async fn ask_until_it_ends(mut commands: MultiplexedConnection) {
+async fn ping_until_closed(mut commands: MultiplexedConnection) {
     loop {
-        tokio::time::sleep(QUESTIONS).await;
-        let asked: RedisResult<Value> = redis::cmd("PING").query_async(&mut commands).await;
+        tokio::time::sleep(PING_INTERVAL).await;
+        let result: RedisResult<Value> = redis::cmd("PING").query_async(&mut commands).await;
         // A permission error is still a reply, so the connection is alive.
-        if asked.is_err_and(|error: RedisError| error.is_unrecoverable_error()) {
+        if result.is_err_and(|error: RedisError| error.is_unrecoverable_error()) {
             return;
         }
     }
 }
 
-fn connector(roots: Option<&[u8]>) -> io::Result<TlsConnector> {
+fn tls_connector(roots: Option<&[u8]>) -> io::Result<TlsConnector> {
     let invalid = |error: rustls::Error| io::Error::new(ErrorKind::InvalidInput, error);
     let mut store = RootCertStore::empty();
     // System certificates that cannot be parsed are skipped, and so not trusted.

@@ -24,57 +24,57 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::connect::{Connection, Dialer};
-use super::error::{Fault, is_final};
+use super::error::{RedisFault, is_permanent};
 
 /// The initial and the maximum reconnection delay.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
+const BACKOFF_RANGE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
 
 /// A connection that closes within this time counts as rejected, and the next attempt is delayed.
-const SHORT_LIFE: Duration = Duration::from_millis(100);
+const MIN_CONNECTION_LIFETIME: Duration = Duration::from_millis(100);
 
 /// How long a connection may go without any reply before it counts as dead, as a multiple of the command timeout. The
 /// server may have disappeared without closing it.
-const PATIENCE: u32 = 3;
+const IDLE_TIMEOUT_FACTOR: u32 = 3;
 
 /// The reason reported after a disconnect, until a reconnection attempt gives a more specific one.
-const LOST: &str = "the connection was lost";
+const LOST_REASON: &str = "the connection was lost";
 
 /// Attempts to reach a new primary within this interval belong to one search, which shares its backoff and is logged
 /// only once.
-const SEARCH: Duration = Duration::from_secs(10);
+const PRIMARY_SEARCH_WINDOW: Duration = Duration::from_secs(10);
 
 /// The connection state.
 #[derive(Debug, Clone)]
-enum Standing {
+enum LinkState {
     /// Connected. `generation` counts the connections made so far.
-    Up { number: u64, connection: Connection },
+    Up { generation: u64, connection: Connection },
     /// Disconnected, with the reason.
-    Down { number: u64, why: String },
+    Down { generation: u64, reason: String },
 }
 
 /// A numbered connection, and the deadline for using it.
 #[derive(Debug, Clone)]
-pub(super) struct Numbered {
-    pub(super) number: u64,
+pub(super) struct LinkConnection {
+    pub(super) generation: u64,
     connection: Connection,
     deadline: Instant,
 }
 
 /// A connection for commands.
 #[derive(Debug)]
-pub(super) struct Link {
-    standing: watch::Receiver<Standing>,
-    troubles: mpsc::UnboundedSender<Trouble>,
+pub(super) struct RedisLink {
+    state: watch::Receiver<LinkState>,
+    problems: mpsc::UnboundedSender<LinkProblem>,
     /// The number of the latest connection found to be broken. The task may not have handled the report yet.
     latest_broken: AtomicU64,
     command_timeout: Duration,
-    last_answer: parking_lot::Mutex<Instant>,
+    last_reply: parking_lot::Mutex<Instant>,
     _task: AbortOnDropHandle<()>,
 }
 
 /// A problem reported for the connection with the given number.
 #[derive(Debug, Clone, Copy)]
-enum Trouble {
+enum LinkProblem {
     Broken(u64),
     /// The server is a read-only replica.
     Replica(u64),
@@ -86,10 +86,10 @@ pub(super) struct Timeouts {
     pub(super) connect: Duration,
     pub(super) command: Duration,
     /// How long to retry the first connection. Zero means one attempt.
-    pub(super) wait: Duration,
+    pub(super) startup: Duration,
 }
 
-impl Link {
+impl RedisLink {
     /// Connects. When this link reconnects to leave a replica, it makes `companion` reconnect too, which cannot detect
     /// a replica itself because replicas accept `PUBLISH`.
     pub(super) async fn connect(
@@ -97,76 +97,76 @@ impl Link {
         timeouts: Timeouts,
         companion: Option<Arc<Self>>,
     ) -> Result<Self, RedisError> {
-        let connection = first_connection(&dialer, timeouts.wait).await?;
-        let mender = Mender::new(dialer, connection, companion);
-        let standing = mender.stand.subscribe();
-        let (troubles, reported) = mpsc::unbounded_channel();
-        let task = AbortOnDropHandle::new(tokio::spawn(mender.look_after(reported)));
-        let last_answer = parking_lot::Mutex::new(Instant::now());
+        let connection = first_connection(&dialer, timeouts.startup).await?;
+        let reconnector = Reconnector::new(dialer, connection, companion);
+        let state = reconnector.state.subscribe();
+        let (problems, reported) = mpsc::unbounded_channel();
+        let task = AbortOnDropHandle::new(tokio::spawn(reconnector.run(reported)));
+        let last_reply = parking_lot::Mutex::new(Instant::now());
         let latest_broken = AtomicU64::new(0);
-        Ok(Self { standing, troubles, latest_broken, command_timeout: timeouts.command, last_answer, _task: task })
+        Ok(Self { state, problems, latest_broken, command_timeout: timeouts.command, last_reply, _task: task })
     }
 
     /// Sends a command and waits for its reply.
-    pub(super) async fn ask(&self, command: &Cmd) -> Result<Value, Fault> {
+    pub(super) async fn query(&self, command: &Cmd) -> Result<Value, RedisFault> {
         let connection = self.connection(Instant::now() + self.command_timeout).await?;
-        self.ask_over(connection, command).await
+        self.query_on(connection, command).await
     }
 
     /// Sends a command on this specific connection.
-    pub(super) async fn ask_over(&self, connection: Numbered, command: &Cmd) -> Result<Value, Fault> {
-        let Numbered { number, mut connection, deadline } = connection;
-        self.judge(number, timeout_at(deadline, command.query_async(&mut connection)).await)
+    pub(super) async fn query_on(&self, connection: LinkConnection, command: &Cmd) -> Result<Value, RedisFault> {
+        let LinkConnection { generation, mut connection, deadline } = connection;
+        self.handle_result(generation, timeout_at(deadline, command.query_async(&mut connection)).await)
     }
 
     /// Sends a pipeline and waits for its replies.
-    pub(super) async fn ask_all(&self, commands: &Pipeline) -> Result<Vec<Value>, Fault> {
+    pub(super) async fn query_pipeline(&self, commands: &Pipeline) -> Result<Vec<Value>, RedisFault> {
         let connection = self.connection(Instant::now() + self.command_timeout).await?;
-        let Numbered { number, mut connection, deadline } = connection;
-        self.judge(number, timeout_at(deadline, commands.query_async(&mut connection)).await)
+        let LinkConnection { generation, mut connection, deadline } = connection;
+        self.handle_result(generation, timeout_at(deadline, commands.query_async(&mut connection)).await)
     }
 
     /// Converts a command's result, and reports any connection problem that it reveals.
-    fn judge<T>(&self, number: u64, outcome: Result<RedisResult<T>, Elapsed>) -> Result<T, Fault> {
-        match outcome {
+    fn handle_result<T>(&self, generation: u64, result: Result<RedisResult<T>, Elapsed>) -> Result<T, RedisFault> {
+        match result {
             Ok(Ok(value)) => {
-                *self.last_answer.lock() = Instant::now();
+                *self.last_reply.lock() = Instant::now();
                 Ok(value)
             }
             Ok(Err(error)) => {
-                let fault = Fault::of(&error);
+                let fault = RedisFault::classify(&error);
                 match fault {
-                    Fault::Lost(_) | Fault::Strange(_) => self.report_broken(number),
-                    Fault::Refused { .. } => {
-                        *self.last_answer.lock() = Instant::now();
-                        if fault.is_of_a_replica() {
-                            self.report(Trouble::Replica(number));
+                    RedisFault::Disconnected(_) | RedisFault::UnexpectedReply(_) => self.report_broken(generation),
+                    RedisFault::Rejected { .. } => {
+                        *self.last_reply.lock() = Instant::now();
+                        if fault.is_read_only() {
+                            self.report(LinkProblem::Replica(generation));
                         }
                     }
-                    Fault::Unreachable { .. } | Fault::Silent { .. } | Fault::NameInUse(_) => {}
+                    RedisFault::Unreachable { .. } | RedisFault::TimedOut { .. } | RedisFault::NameInUse(_) => {}
                 }
                 Err(fault)
             }
             Err(_) => {
-                if self.last_answer.lock().elapsed() > self.command_timeout * PATIENCE {
-                    self.report_broken(number);
+                if self.last_reply.lock().elapsed() > self.command_timeout * IDLE_TIMEOUT_FACTOR {
+                    self.report_broken(generation);
                 }
-                Err(Fault::Silent { waited: self.command_timeout })
+                Err(RedisFault::TimedOut { waited: self.command_timeout })
             }
         }
     }
 
     pub(super) fn is_up(&self) -> bool {
-        matches!(*self.standing.borrow(), Standing::Up { .. })
+        matches!(*self.state.borrow(), LinkState::Up { .. })
     }
 
     /// Returns when there is a connection with a higher number.
-    pub(super) fn wait_for_later(&self, number: u64) -> impl Future<Output = ()> + use<> {
-        let mut standing = self.standing.clone();
+    pub(super) fn wait_for_reconnect(&self, generation: u64) -> impl Future<Output = ()> + use<> {
+        let mut state = self.state.clone();
         async move {
             let is_later =
-                |standing: &Standing| matches!(standing, Standing::Up { number: later, .. } if *later > number);
-            if standing.wait_for(is_later).await.is_err() {
+                |state: &LinkState| matches!(state, LinkState::Up { generation: later, .. } if *later > generation);
+            if state.wait_for(is_later).await.is_err() {
                 // The link has been dropped, so there will be no later connection.
                 std::future::pending::<()>().await;
             }
@@ -174,174 +174,174 @@ impl Link {
     }
 
     /// The number of the latest connection.
-    pub(super) fn number(&self) -> u64 {
-        match *self.standing.borrow() {
-            Standing::Up { number, .. } | Standing::Down { number, .. } => number,
+    pub(super) fn generation(&self) -> u64 {
+        match *self.state.borrow() {
+            LinkState::Up { generation, .. } | LinkState::Down { generation, .. } => generation,
         }
     }
 
     /// Reconnects, in case the address now points to another server.
-    fn look_anew(&self) {
-        self.report(Trouble::Replica(self.number()));
+    fn reconnect(&self) {
+        self.report(LinkProblem::Replica(self.generation()));
     }
 
     /// Returns the current connection, waiting for one until `deadline`. The same deadline applies to its use.
-    pub(super) async fn connection(&self, deadline: Instant) -> Result<Numbered, Fault> {
-        let mut standing = self.standing.clone();
-        let is_good = |number: u64, connection: &Connection| {
-            number > self.latest_broken.load(Ordering::Acquire) && !connection.has_ended()
+    pub(super) async fn connection(&self, deadline: Instant) -> Result<LinkConnection, RedisFault> {
+        let mut state = self.state.clone();
+        let is_usable = |generation: u64, connection: &Connection| {
+            generation > self.latest_broken.load(Ordering::Acquire) && !connection.is_closed()
         };
-        let is_up = |standing: &Standing| matches!(standing, Standing::Up { number, connection } if is_good(*number, connection));
+        let is_up = |state: &LinkState| matches!(state, LinkState::Up { generation, connection } if is_usable(*generation, connection));
         // After a timeout, the current state gives the reason.
-        let _ = timeout_at(deadline, standing.wait_for(is_up)).await;
-        let standing = standing.borrow();
-        let why = match &*standing {
-            Standing::Up { number, connection } if is_good(*number, connection) => {
-                return Ok(Numbered { number: *number, connection: connection.clone(), deadline });
+        let _ = timeout_at(deadline, state.wait_for(is_up)).await;
+        let state = state.borrow();
+        let reason = match &*state {
+            LinkState::Up { generation, connection } if is_usable(*generation, connection) => {
+                return Ok(LinkConnection { generation: *generation, connection: connection.clone(), deadline });
             }
-            Standing::Up { .. } => LOST.to_owned(),
-            Standing::Down { why, .. } => why.clone(),
+            LinkState::Up { .. } => LOST_REASON.to_owned(),
+            LinkState::Down { reason, .. } => reason.clone(),
         };
-        Err(Fault::Unreachable { why, waited: self.command_timeout })
+        Err(RedisFault::Unreachable { reason, waited: self.command_timeout })
     }
 
-    fn report_broken(&self, number: u64) {
-        self.latest_broken.fetch_max(number, Ordering::AcqRel);
-        self.report(Trouble::Broken(number));
+    fn report_broken(&self, generation: u64) {
+        self.latest_broken.fetch_max(generation, Ordering::AcqRel);
+        self.report(LinkProblem::Broken(generation));
     }
 
-    fn report(&self, trouble: Trouble) {
+    fn report(&self, problem: LinkProblem) {
         // The task is gone only if its runtime has shut down, and then there is nothing to reconnect.
-        let _ = self.troubles.send(trouble);
+        let _ = self.problems.send(problem);
     }
 }
 
 /// Connects for the first time.
 pub(super) async fn first_connection(dialer: &Dialer, wait: Duration) -> Result<Connection, RedisError> {
-    let until = Instant::now() + wait;
-    let (mut pause, mut is_told) = (Pause::new(), false);
+    let deadline = Instant::now() + wait;
+    let (mut backoff, mut is_logged) = (ReconnectBackoff::new(), false);
     loop {
         match dialer.open().await {
             Ok(connection) => return Ok(connection),
-            Err(error) if is_final(&error) || Instant::now() >= until => return Err(error),
-            Err(error) if is_told => tracing::debug!(%error, "Redis cannot be reached yet"),
+            Err(error) if is_permanent(&error) || Instant::now() >= deadline => return Err(error),
+            Err(error) if is_logged => tracing::debug!(%error, "Redis cannot be reached yet"),
             Err(error) => {
-                is_told = true;
+                is_logged = true;
                 tracing::warn!(%error, "Redis cannot be reached yet; retrying for {wait:?}");
             }
         }
-        tokio::time::sleep_until(until.min(Instant::now() + pause.next())).await;
+        tokio::time::sleep_until(deadline.min(Instant::now() + backoff.next_delay())).await;
     }
 }
 
 /// The background task that keeps a link connected until the link is dropped.
-struct Mender {
+struct Reconnector {
     dialer: Dialer,
-    stand: watch::Sender<Standing>,
+    state: watch::Sender<LinkState>,
     /// The number of the latest connection. It opened at `connected_at`, and `closed` resolves when it closes.
-    current: u64,
-    since: Instant,
-    end: BoxFuture<'static, ()>,
+    generation: u64,
+    connected_at: Instant,
+    closed: BoxFuture<'static, ()>,
     /// The backoff for connections that close immediately after opening.
-    pause: Pause,
-    companion: Option<Arc<Link>>,
+    backoff: ReconnectBackoff,
+    companion: Option<Arc<RedisLink>>,
     /// The time of the latest attempt to reach a new primary, and that search's backoff.
-    search: Option<(Instant, Pause)>,
+    primary_search: Option<(Instant, ReconnectBackoff)>,
 }
 
-impl Mender {
-    fn new(dialer: Dialer, connection: Connection, companion: Option<Arc<Link>>) -> Self {
-        let end = connection.end().boxed();
-        let stand = watch::Sender::new(Standing::Up { number: 1, connection });
-        let (since, pause) = (Instant::now(), Pause::new());
-        Self { dialer, stand, current: 1, since, end, pause, companion, search: None }
+impl Reconnector {
+    fn new(dialer: Dialer, connection: Connection, companion: Option<Arc<RedisLink>>) -> Self {
+        let closed = connection.wait_closed().boxed();
+        let state = watch::Sender::new(LinkState::Up { generation: 1, connection });
+        let (connected_at, backoff) = (Instant::now(), ReconnectBackoff::new());
+        Self { dialer, state, generation: 1, connected_at, closed, backoff, companion, primary_search: None }
     }
 
-    async fn look_after(mut self, mut reported: mpsc::UnboundedReceiver<Trouble>) {
+    async fn run(mut self, mut reported: mpsc::UnboundedReceiver<LinkProblem>) {
         loop {
             tokio::select! {
                 biased;
-                trouble = reported.recv() => match trouble {
+                problem = reported.recv() => match problem {
                     None => return,
-                    Some(Trouble::Broken(number)) if number == self.current => self.connect_again().await,
-                    Some(Trouble::Replica(number)) if number == self.current => self.turn_from_replica().await,
+                    Some(LinkProblem::Broken(generation)) if generation == self.generation => self.reconnect().await,
+                    Some(LinkProblem::Replica(generation)) if generation == self.generation => self.find_primary().await,
                     // The report is about a connection that has been replaced.
-                    Some(Trouble::Broken(_) | Trouble::Replica(_)) => {}
+                    Some(LinkProblem::Broken(_) | LinkProblem::Replica(_)) => {}
                 },
                 // Redis (with its `timeout` setting) or a proxy may close an idle connection.
-                () = &mut self.end => self.connect_again().await,
+                () = &mut self.closed => self.reconnect().await,
             }
         }
     }
 
-    async fn connect_again(&mut self) {
-        if self.since.elapsed() < SHORT_LIFE {
-            tokio::time::sleep(self.pause.next()).await;
+    async fn reconnect(&mut self) {
+        if self.connected_at.elapsed() < MIN_CONNECTION_LIFETIME {
+            tokio::time::sleep(self.backoff.next_delay()).await;
         } else {
-            self.pause = Pause::new();
+            self.backoff = ReconnectBackoff::new();
         }
-        let (mut why, mut pause, mut is_told) = (LOST.to_owned(), Pause::new(), false);
+        let (mut reason, mut backoff, mut is_logged) = (LOST_REASON.to_owned(), ReconnectBackoff::new(), false);
         loop {
-            self.stand.send_replace(Standing::Down { number: self.current, why });
+            self.state.send_replace(LinkState::Down { generation: self.generation, reason });
             match self.dialer.open().await {
                 Ok(connection) => {
-                    if is_told {
+                    if is_logged {
                         tracing::info!("reconnected to Redis");
                     }
-                    return self.use_from_now_on(connection);
+                    return self.install(connection);
                 }
-                Err(error) => why = error.to_string(),
+                Err(error) => reason = error.to_string(),
             }
-            if !std::mem::replace(&mut is_told, true) {
-                tracing::warn!(why, "the connection to Redis was lost; this node keeps trying to reconnect");
+            if !std::mem::replace(&mut is_logged, true) {
+                tracing::warn!(why = reason, "the connection to Redis was lost; this node keeps trying to reconnect");
             }
-            tokio::time::sleep(pause.next()).await;
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 
-    async fn turn_from_replica(&mut self) {
-        let search = self.search.take().filter(|(latest, _)| latest.elapsed() < SEARCH);
-        let mut pause = search.map_or_else(
+    async fn find_primary(&mut self) {
+        let search = self.primary_search.take().filter(|(latest, _)| latest.elapsed() < PRIMARY_SEARCH_WINDOW);
+        let mut backoff = search.map_or_else(
             || {
                 tracing::warn!(
                     "Redis refuses writes because it is a replica, possibly after a failover; this node keeps \
                      reconnecting until the address points to a primary"
                 );
-                Pause::new()
+                ReconnectBackoff::new()
             },
-            |(_, pause)| pause,
+            |(_, backoff)| backoff,
         );
-        tokio::time::sleep(pause.next()).await;
+        tokio::time::sleep(backoff.next_delay()).await;
         match self.dialer.open().await {
-            Ok(connection) => self.use_from_now_on(connection),
+            Ok(connection) => self.install(connection),
             // The next rejected write triggers another attempt.
             Err(error) => tracing::debug!(%error, "the Redis address cannot be reached"),
         }
-        self.search = Some((Instant::now(), pause));
+        self.primary_search = Some((Instant::now(), backoff));
         if let Some(companion) = &self.companion {
-            companion.look_anew();
+            companion.reconnect();
         }
     }
 
-    fn use_from_now_on(&mut self, connection: Connection) {
-        self.current += 1;
-        (self.since, self.end) = (Instant::now(), connection.end().boxed());
-        self.stand.send_replace(Standing::Up { number: self.current, connection });
+    fn install(&mut self, connection: Connection) {
+        self.generation += 1;
+        (self.connected_at, self.closed) = (Instant::now(), connection.wait_closed().boxed());
+        self.state.send_replace(LinkState::Up { generation: self.generation, connection });
     }
 }
 
 /// Exponential backoff with jitter, so that clients do not all reconnect at once.
 #[derive(Debug)]
-pub(super) struct Pause(Duration);
+pub(super) struct ReconnectBackoff(Duration);
 
-impl Pause {
+impl ReconnectBackoff {
     pub(super) fn new() -> Self {
-        Self(PAUSES.0)
+        Self(BACKOFF_RANGE.0)
     }
 
-    pub(super) fn next(&mut self) -> Duration {
-        let pause = self.0;
-        self.0 = (pause * 2).min(PAUSES.1);
-        pause.mul_f64(0.5 + super::random::<f64>() / 2.0)
+    pub(super) fn next_delay(&mut self) -> Duration {
+        let delay = self.0;
+        self.0 = (delay * 2).min(BACKOFF_RANGE.1);
+        delay.mul_f64(0.5 + super::random::<f64>() / 2.0)
     }
 }

@@ -14,113 +14,113 @@ pub(super) const BACKEND: &str = "redis";
 
 /// The reason why a command failed.
 #[derive(Debug, Clone)]
-pub(super) enum Fault {
+pub(super) enum RedisFault {
     /// There is no connection; the command was not sent.
-    Unreachable { why: String, waited: Duration },
+    Unreachable { reason: String, waited: Duration },
     /// The connection failed while the command was in flight.
-    Lost(String),
+    Disconnected(String),
     /// The command timed out.
-    Silent { waited: Duration },
+    TimedOut { waited: Duration },
     /// Redis returned an error, with this code and message.
-    Refused { code: String, detail: String },
+    Rejected { code: String, detail: String },
     /// The reply was not understood.
-    Strange(String),
+    UnexpectedReply(String),
     /// Another process is using this node's name. Contains the error message.
     NameInUse(String),
 }
 
-impl Fault {
-    pub(super) fn of(error: &RedisError) -> Self {
+impl RedisFault {
+    pub(super) fn classify(error: &RedisError) -> Self {
         if error.kind() == ErrorKind::Parse || error.kind() == ErrorKind::UnexpectedReturnType {
-            return Self::Strange(error.to_string());
+            return Self::UnexpectedReply(error.to_string());
         }
         match error.code() {
             Some(code) => {
                 let detail = error.detail().unwrap_or_default();
-                let whole = format!("{code} {detail}");
-                let (code, detail) = within_a_script(&whole).unwrap_or((code, detail));
-                Self::Refused { code: code.to_owned(), detail: detail.to_owned() }
+                let full_text = format!("{code} {detail}");
+                let (code, detail) = parse_script_error(&full_text).unwrap_or((code, detail));
+                Self::Rejected { code: code.to_owned(), detail: detail.to_owned() }
             }
-            None => Self::Lost(error.to_string()),
+            None => Self::Disconnected(error.to_string()),
         }
     }
 
     /// Whether Redis returned an error with this code.
-    pub(super) fn is(&self, expected: &str) -> bool {
-        matches!(self, Self::Refused { code, .. } if code == expected)
+    pub(super) fn has_code(&self, expected: &str) -> bool {
+        matches!(self, Self::Rejected { code, .. } if code == expected)
     }
 
     /// Whether the error came from a read-only replica.
-    pub(super) fn is_of_a_replica(&self) -> bool {
-        self.is("READONLY")
+    pub(super) fn is_read_only(&self) -> bool {
+        self.has_code("READONLY")
     }
 
     /// Whether the command was definitely not executed and may succeed later.
-    pub(super) fn may_be_repeated(&self) -> bool {
+    pub(super) fn is_retryable(&self) -> bool {
         match self {
             Self::Unreachable { .. } => true,
-            Self::Refused { code, .. } => {
+            Self::Rejected { code, .. } => {
                 matches!(
                     &code[..],
                     "OOM" | "MISCONF" | "READONLY" | "LOADING" | "BUSY" | "TRYAGAIN" | "MASTERDOWN" | "NOREPLICAS"
                 )
             }
-            Self::Lost(_) | Self::Silent { .. } | Self::Strange(_) | Self::NameInUse(_) => false,
+            Self::Disconnected(_) | Self::TimedOut { .. } | Self::UnexpectedReply(_) | Self::NameInUse(_) => false,
         }
     }
 
     /// Converts the fault to the public error. `description` names the server.
-    pub(super) fn into_error(self, address: &str) -> Error {
+    pub(super) fn into_error(self, description: &str) -> Error {
         let message = match self {
-            Self::Unreachable { why, waited } => format!(
-                "there was no connection to {address} within {waited:?}, so the command was not sent: {why}; this node \
+            Self::Unreachable { reason, waited } => format!(
+                "there was no connection to {description} within {waited:?}, so the command was not sent: {reason}; this node \
                  keeps trying to connect; check that Redis is running and reachable from this machine"
             ),
-            Self::Lost(why) => format!(
-                "the connection to {address} was lost ({why}); Redis may or may not have executed the command; this \
+            Self::Disconnected(reason) => format!(
+                "the connection to {description} was lost ({reason}); Redis may or may not have executed the command; this \
                  node reconnects automatically; check the stored data before you retry a command that is not idempotent"
             ),
-            Self::Silent { waited } => format!(
-                "{address} did not reply within {waited:?} (command_timeout); it may have executed the command, or may \
+            Self::TimedOut { waited } => format!(
+                "{description} did not reply within {waited:?} (command_timeout); it may have executed the command, or may \
                  still do so; look for slow commands (SLOWLOG GET), or raise the timeout"
             ),
-            Self::Refused { code, detail } => return refused(&code, &detail, address),
-            Self::Strange(what) => {
-                format!("{address} sent an unexpected reply: {what}; check that it is Redis 6.2 or later")
+            Self::Rejected { code, detail } => return server_error(&code, &detail, description),
+            Self::UnexpectedReply(what) => {
+                format!("{description} sent an unexpected reply: {what}; check that it is Redis 6.2 or later")
             }
-            Self::NameInUse(why) => why,
+            Self::NameInUse(reason) => reason,
         };
-        backend(message)
+        backend_error(message)
     }
 }
 
 /// Extracts the error of a command inside a script. Redis before 7.0 puts it after the script location:
 /// `ERR Error running script (call to f_..): @user_script:1: -OOM command not allowed ..`, or
 /// `@user_script: 1: -OOM ..`.
-fn within_a_script(refusal: &str) -> Option<(&str, &str)> {
-    let (_, refusal) = refusal.split_once("@user_script")?.1.split_once(" -")?;
-    let (code, detail) = refusal.split_once(' ')?;
+fn parse_script_error(message: &str) -> Option<(&str, &str)> {
+    let (_, message) = message.split_once("@user_script")?.1.split_once(" -")?;
+    let (code, detail) = message.split_once(' ')?;
     let is_code = !code.is_empty() && code.bytes().all(|byte| byte.is_ascii_uppercase());
     is_code.then_some((code, detail))
 }
 
 /// Creates an error of this backend.
-pub(super) fn backend(message: impl Into<String>) -> Error {
+pub(super) fn backend_error(message: impl Into<String>) -> Error {
     Error::Backend { backend: BACKEND, message: message.into() }
 }
 
-const OF_A_CLUSTER: &str = "it is a node of a Redis Cluster, which headcount does not support; use the address of a \
+const REDIS_CLUSTER_ADVICE: &str = "it is a node of a Redis Cluster, which headcount does not support; use the address of a \
     standalone Redis, or of a proxy that hides the cluster";
 
-fn refused(code: &str, detail: &str, address: &str) -> Error {
-    let says = |what: &str| detail.contains(what);
+fn server_error(code: &str, detail: &str, description: &str) -> Error {
+    let mentions = |what: &str| detail.contains(what);
     let advice = match code {
-        _ if says("hash value is not an integer") => return Error::HashValueNotAnInteger,
-        _ if says("value is not an integer or out of range") => return Error::NotAnInteger,
-        _ if says("DB index is out of range") => "it has fewer databases; see its `databases` setting",
-        _ if says("increment or decrement would overflow") => return Error::Overflow,
-        _ if says("SELECT is not allowed in cluster mode") => OF_A_CLUSTER,
-        "MOVED" | "ASK" | "CLUSTERDOWN" | "CROSSSLOT" => OF_A_CLUSTER,
+        _ if mentions("hash value is not an integer") => return Error::HashValueNotAnInteger,
+        _ if mentions("value is not an integer or out of range") => return Error::NotAnInteger,
+        _ if mentions("DB index is out of range") => "it has fewer databases; see its `databases` setting",
+        _ if mentions("increment or decrement would overflow") => return Error::Overflow,
+        _ if mentions("SELECT is not allowed in cluster mode") => REDIS_CLUSTER_ADVICE,
+        "MOVED" | "ASK" | "CLUSTERDOWN" | "CROSSSLOT" => REDIS_CLUSTER_ADVICE,
         "NOAUTH" | "WRONGPASS" | "NOPERM" => "check the user and password, and the user's ACL permissions",
         "READONLY" => {
             "it is a replica; use the address of the primary. After a failover this node keeps reconnecting until the \
@@ -131,11 +131,11 @@ fn refused(code: &str, detail: &str, address: &str) -> Error {
         "LOADING" | "BUSY" | "TRYAGAIN" | "MASTERDOWN" => "it is temporarily unavailable; try again later",
         _ => "the command was not executed",
     };
-    backend(format!("{address} returned an error: {code} {detail}; {advice}"))
+    backend_error(format!("{description} returned an error: {code} {detail}; {advice}"))
 }
 
 /// Whether a connection error is permanent, so that retrying is useless until the configuration changes.
-pub(super) fn is_final(error: &RedisError) -> bool {
+pub(super) fn is_permanent(error: &RedisError) -> bool {
     let has_no_database = error.detail().is_some_and(|detail| detail.contains("DB index is out of range"));
     let is_refused = match error.kind() {
         ErrorKind::AuthenticationFailed | ErrorKind::InvalidClientConfig | ErrorKind::RESP3NotSupported => true,
@@ -167,11 +167,11 @@ mod tests {
     fn the_inner_error_code_is_extracted_from_a_script_error() {
         let full = "ERR Error running script (call to f_4a2267357833227dd98abdedb8cf24b15a986445): @user_script:1: @user_script: 1: -OOM command \
                     not allowed when used memory > 'maxmemory'.";
-        assert_eq!(within_a_script(full), Some(("OOM", "command not allowed when used memory > 'maxmemory'.")));
-        assert_eq!(within_a_script("@user_script: 149: -OOM command"), Some(("OOM", "command")));
+        assert_eq!(parse_script_error(full), Some(("OOM", "command not allowed when used memory > 'maxmemory'.")));
+        assert_eq!(parse_script_error("@user_script: 149: -OOM command"), Some(("OOM", "command")));
         let broken =
             "ERR Error running script (call to f_4a22): @user_script:1: attempt to index global 'x' - (a nil value)";
-        assert_eq!(within_a_script(broken), None);
-        assert_eq!(within_a_script("ERR unknown command `EVAL` -OOM x"), None);
+        assert_eq!(parse_script_error(broken), None);
+        assert_eq!(parse_script_error("ERR unknown command `EVAL` -OOM x"), None);
     }
 }

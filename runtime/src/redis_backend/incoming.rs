@@ -16,23 +16,23 @@ const OVERHEAD_BYTES: usize = 256;
 
 /// The queue of one connection.
 #[derive(Debug)]
-pub(super) struct Incoming {
-    waiting: Mutex<Waiting>,
-    most_bytes: usize,
-    come: Notify,
+pub(super) struct IncomingQueue {
+    state: Mutex<QueueState>,
+    max_bytes: usize,
+    notify: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct QueueState {
     messages: VecDeque<Msg>,
     bytes: usize,
-    is_missing_some: bool,
+    has_gap: bool,
     has_ended: bool,
 }
 
 /// The next item in the queue.
 #[derive(Debug)]
-pub(super) enum Next {
+pub(super) enum IncomingItem {
     Message(Msg),
     /// Some messages were dropped here.
     Gap,
@@ -44,9 +44,9 @@ fn size(message: &Msg) -> usize {
     message.get_payload_bytes().len() + OVERHEAD_BYTES
 }
 
-impl Incoming {
-    pub(super) fn new(most_bytes: usize) -> Self {
-        Self { waiting: Mutex::default(), most_bytes, come: Notify::new() }
+impl IncomingQueue {
+    pub(super) fn new(max_bytes: usize) -> Self {
+        Self { state: Mutex::default(), max_bytes, notify: Notify::new() }
     }
 
     /// Drains `stream` until the connection ends. It opts out of cooperative yielding, which would leave messages in
@@ -58,43 +58,43 @@ impl Incoming {
             }
         };
         tokio::task::unconstrained(fill).await;
-        self.waiting.lock().has_ended = true;
-        self.come.notify_one();
+        self.state.lock().has_ended = true;
+        self.notify.notify_one();
     }
 
     fn push(&self, message: Msg) {
-        let mut waiting = self.waiting.lock();
-        waiting.bytes += size(&message);
-        waiting.messages.push_back(message);
-        while waiting.bytes > self.most_bytes && waiting.messages.len() > 1 {
-            waiting.take();
-            waiting.is_missing_some = true;
+        let mut state = self.state.lock();
+        state.bytes += size(&message);
+        state.messages.push_back(message);
+        while state.bytes > self.max_bytes && state.messages.len() > 1 {
+            state.pop();
+            state.has_gap = true;
         }
-        drop(waiting);
-        self.come.notify_one();
+        drop(state);
+        self.notify.notify_one();
     }
 
-    pub(super) async fn next(&self) -> Next {
+    pub(super) async fn recv(&self) -> IncomingItem {
         loop {
-            if let Some(next) = self.waiting.lock().next() {
+            if let Some(next) = self.state.lock().next_item() {
                 return next;
             }
-            self.come.notified().await;
+            self.notify.notified().await;
         }
     }
 }
 
-impl Waiting {
-    fn take(&mut self) -> Option<Msg> {
+impl QueueState {
+    fn pop(&mut self) -> Option<Msg> {
         let message = self.messages.pop_front()?;
         self.bytes -= size(&message);
         Some(message)
     }
 
-    fn next(&mut self) -> Option<Next> {
-        if std::mem::take(&mut self.is_missing_some) {
-            return Some(Next::Gap);
+    fn next_item(&mut self) -> Option<IncomingItem> {
+        if std::mem::take(&mut self.has_gap) {
+            return Some(IncomingItem::Gap);
         }
-        self.take().map(Next::Message).or_else(|| self.has_ended.then_some(Next::End))
+        self.pop().map(IncomingItem::Message).or_else(|| self.has_ended.then_some(IncomingItem::End))
     }
 }

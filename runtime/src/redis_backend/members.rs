@@ -16,12 +16,12 @@ use redis::Value;
 use tokio::sync::broadcast;
 
 use super::backend::Backend;
-use super::error::Fault;
+use super::error::RedisFault;
 use super::reply;
 use crate::MemberState;
 
 /// The capacity of the event queue. On overflow the oldest events are dropped, but `current()` remains correct.
-const EVENTS: usize = 1024;
+const EVENT_CAPACITY: usize = 1024;
 
 /// A node that has a lease in Redis.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -81,21 +81,21 @@ impl fmt::Debug for RedisMembers {
 
 /// This node's member list. Dropping it ends all member streams.
 #[derive(Debug)]
-pub(super) struct Roll {
-    members: Arc<Mutex<Vec<(RedisMember, MemberState)>>>,
+pub(super) struct MemberList {
+    subscribe: Arc<Mutex<Vec<(RedisMember, MemberState)>>>,
     events: broadcast::Sender<RedisMemberEvent>,
 }
 
-impl Roll {
+impl MemberList {
     pub(super) fn new() -> Arc<Self> {
-        Arc::new(Self { members: Arc::default(), events: broadcast::Sender::new(EVENTS) })
+        Arc::new(Self { subscribe: Arc::default(), events: broadcast::Sender::new(EVENT_CAPACITY) })
     }
 
     /// Replaces the member list and publishes the changes.
-    pub(super) fn note(&self, now: Vec<(RedisMember, MemberState)>) {
-        let mut members = self.members.lock();
-        let changes = changes(&members, &now);
-        *members = now;
+    pub(super) fn update(&self, current: Vec<(RedisMember, MemberState)>) {
+        let mut members = self.subscribe.lock();
+        let changes = diff(&members, &current);
+        *members = current;
         drop(members);
         for change in changes {
             // There may be no listeners.
@@ -103,7 +103,7 @@ impl Roll {
         }
     }
 
-    pub(super) fn members(&self) -> RedisMembers {
+    pub(super) fn subscribe(&self) -> RedisMembers {
         let events = futures::stream::unfold(self.events.subscribe(), |mut events| async {
             loop {
                 match events.recv().await {
@@ -113,60 +113,63 @@ impl Roll {
                 }
             }
         });
-        RedisMembers { members: Arc::clone(&self.members), events: events.boxed() }
+        RedisMembers { members: Arc::clone(&self.subscribe), events: events.boxed() }
     }
 }
 
 /// Returns the changes between two polls. Gone events come first, so a node with a new lease leaves under its old
 /// origin before it joins under the new one.
-fn changes(before: &[(RedisMember, MemberState)], now: &[(RedisMember, MemberState)]) -> Vec<RedisMemberEvent> {
+fn diff(before: &[(RedisMember, MemberState)], current: &[(RedisMember, MemberState)]) -> Vec<RedisMemberEvent> {
     let event = |member: &RedisMember, state| RedisMemberEvent { member: member.clone(), state };
-    let is_there = |member: &RedisMember| now.iter().any(|(other, _)| other == member);
+    let is_listed = |member: &RedisMember| current.iter().any(|(other, _)| other == member);
     let gone =
-        before.iter().filter(|(member, _)| !is_there(member)).map(|(member, _)| event(member, MemberState::Gone));
-    let changed = now.iter().filter(|known| !before.contains(known)).map(|(member, state)| event(member, *state));
+        before.iter().filter(|(member, _)| !is_listed(member)).map(|(member, _)| event(member, MemberState::Gone));
+    let changed = current.iter().filter(|known| !before.contains(known)).map(|(member, state)| event(member, *state));
     gone.chain(changed).collect()
 }
 
 /// Queries Redis for the nodes that have a lease.
-pub(super) async fn ask(backend: &Backend) -> Result<Vec<(RedisMember, MemberState)>, Fault> {
-    let told = reply::array(backend.run(&backend.upkeep(&backend.scripts.members)).await?)?;
-    let mut members = told.chunks_exact(3).map(member).collect::<Result<Vec<_>, _>>()?;
+pub(super) async fn fetch(backend: &Backend) -> Result<Vec<(RedisMember, MemberState)>, RedisFault> {
+    let response = reply::array(backend.run(&backend.meta_script(&backend.scripts.members)).await?)?;
+    let mut members = response.chunks_exact(3).map(member).collect::<Result<Vec<_>, _>>()?;
     members.sort_by(|a, b| a.0.cmp(&b.0));
     Ok(members)
 }
 
-fn member(told: &[Value]) -> Result<(RedisMember, MemberState), Fault> {
-    let word = |value: &Value| {
-        let text = reply::text(value.clone())?.unwrap_or_default();
-        Ok::<_, Fault>(String::from_utf8_lossy(&text).into_owned())
+fn member(fields: &[Value]) -> Result<(RedisMember, MemberState), RedisFault> {
+    let decode = |value: &Value| {
+        let text = reply::bulk(value.clone())?.unwrap_or_default();
+        Ok::<_, RedisFault>(String::from_utf8_lossy(&text).into_owned())
     };
-    let left_ms = reply::integer(told[2].clone())?;
-    let state = if left_ms > 0 { MemberState::Up } else { MemberState::Down };
-    Ok((RedisMember { name: word(&told[0])?, origin: word(&told[1])? }, state))
+    let remaining_ms = reply::integer(fields[2].clone())?;
+    let state = if remaining_ms > 0 { MemberState::Up } else { MemberState::Down };
+    Ok((RedisMember { name: decode(&fields[0])?, origin: decode(&fields[1])? }, state))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn of(members: &[(&str, &str, MemberState)]) -> Vec<(RedisMember, MemberState)> {
+    fn member_list(members: &[(&str, &str, MemberState)]) -> Vec<(RedisMember, MemberState)> {
         let member = |name: &str, origin: &str| RedisMember { name: name.into(), origin: origin.into() };
         members.iter().map(|(name, origin, state)| (member(name, origin), *state)).collect()
     }
 
-    fn told(before: &[(&str, &str, MemberState)], now: &[(&str, &str, MemberState)]) -> Vec<String> {
+    fn events_between(before: &[(&str, &str, MemberState)], current: &[(&str, &str, MemberState)]) -> Vec<String> {
         let line = |event: RedisMemberEvent| format!("{} {} {:?}", event.member.name, event.member.origin, event.state);
-        changes(&of(before), &of(now)).into_iter().map(line).collect()
+        diff(&member_list(before), &member_list(current)).into_iter().map(line).collect()
     }
 
     #[test]
     fn only_changed_members_produce_events() {
         use MemberState::{Down, Up};
-        assert_eq!(told(&[], &[("a", "1", Up)]), ["a 1 Up"]);
-        assert_eq!(told(&[("a", "1", Up)], &[("a", "1", Up)]), [""; 0]);
-        assert_eq!(told(&[("a", "1", Up), ("b", "2", Up)], &[("a", "1", Up), ("b", "2", Down)]), ["b 2 Down"]);
-        assert_eq!(told(&[("a", "1", Up), ("b", "2", Down)], &[("a", "1", Up)]), ["b 2 Gone"]);
-        assert_eq!(told(&[("a", "1", Up)], &[("a", "2", Up)]), ["a 1 Gone", "a 2 Up"]);
+        assert_eq!(events_between(&[], &[("a", "1", Up)]), ["a 1 Up"]);
+        assert_eq!(events_between(&[("a", "1", Up)], &[("a", "1", Up)]), [""; 0]);
+        assert_eq!(
+            events_between(&[("a", "1", Up), ("b", "2", Up)], &[("a", "1", Up), ("b", "2", Down)]),
+            ["b 2 Down"]
+        );
+        assert_eq!(events_between(&[("a", "1", Up), ("b", "2", Down)], &[("a", "1", Up)]), ["b 2 Gone"]);
+        assert_eq!(events_between(&[("a", "1", Up)], &[("a", "2", Up)]), ["a 1 Gone", "a 2 Up"]);
     }
 }

@@ -15,15 +15,15 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::backend::Backend;
-use super::members::{self, RedisMember, RedisMembers, Roll};
+use super::members::{self, MemberList, RedisMember, RedisMembers};
 use super::options::RedisBuilder;
 use super::presence::{RedisPresence, default_limits};
-use super::transport::Post;
+use super::transport::RedisTransport;
 
 use crate::config::Config;
-use crate::game::rooms::{Namespaces, Rooms, RoomsError, Store};
+use crate::game::rooms::{DirectoryStore, Namespaces, Rooms, RoomsError};
 use crate::node::{NodeBuilder, NodeError};
-use crate::rpc::{Exchange, Requests};
+use crate::rpc::{Dispatcher, Requests};
 use crate::{MemberState, NodeId};
 
 impl NodeBuilder {
@@ -65,32 +65,47 @@ impl RedisNodeBuilder {
         }
         let mut options = self.options;
         options.limits.get_or_insert(limits);
-        let me = self.config.name_over_redis(super::random())?;
+        let me = self.config.redis_node_name(super::random())?;
         let options = options.name(me.whole());
-        let (beat, key) = (options.lease / 3, options.key.clone());
+        let (poll_interval, rooms_prefix) = (options.lease / 3, options.key.clone());
         // Boxed to keep this method's future small.
         let presence = Box::pin(options.connect()).await?;
-        let roll = Roll::new();
+        let member_list = MemberList::new();
         let backend = presence.backend();
-        roll.note(members::ask(backend).await.map_err(|fault| backend.error(fault))?);
-        let asking =
-            AbortOnDropHandle::new(tokio::spawn(keep_asking(Arc::downgrade(backend), Arc::clone(&roll), beat)));
-        let (post, exchange) = Post::start(me.clone(), backend).await;
-        let following = AbortOnDropHandle::new(tokio::spawn(Post::follow(Arc::downgrade(&post), roll.members())));
+        member_list.update(members::fetch(backend).await.map_err(|fault| backend.error(fault))?);
+        let polling = AbortOnDropHandle::new(tokio::spawn(poll_members(
+            Arc::downgrade(backend),
+            Arc::clone(&member_list),
+            poll_interval,
+        )));
+        let (transport, exchange) = RedisTransport::start(me.clone(), backend).await;
+        let following = AbortOnDropHandle::new(tokio::spawn(RedisTransport::follow_members(
+            Arc::downgrade(&transport),
+            member_list.subscribe(),
+        )));
         let namespaces = Namespaces::default();
-        let inner = Inner { me, key, presence, roll, post, exchange, namespaces, _tasks: [asking, following] };
+        let inner = Inner {
+            me,
+            rooms_prefix,
+            presence,
+            members: member_list,
+            transport,
+            exchange,
+            namespaces,
+            _tasks: [polling, following],
+        };
         Ok(RedisNode { inner: Arc::new(inner) })
     }
 }
 
-async fn keep_asking(backend: Weak<Backend>, roll: Arc<Roll>, beat: Duration) {
-    let mut beats = tokio::time::interval(beat);
-    beats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+async fn poll_members(backend: Weak<Backend>, member_list: Arc<MemberList>, poll_interval: Duration) {
+    let mut ticks = tokio::time::interval(poll_interval);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        beats.tick().await;
+        ticks.tick().await;
         let Some(backend) = backend.upgrade() else { return };
-        match members::ask(&backend).await {
-            Ok(members) => roll.note(members),
+        match members::fetch(&backend).await {
+            Ok(members) => member_list.update(members),
             Err(fault) => tracing::debug!(?fault, "the members cannot be read from Redis at the moment"),
         }
     }
@@ -106,11 +121,11 @@ pub struct RedisNode {
 struct Inner {
     me: NodeId,
     /// The key prefix for rooms.
-    key: String,
+    rooms_prefix: String,
     presence: RedisPresence,
-    roll: Arc<Roll>,
-    post: Arc<Post>,
-    exchange: Arc<Exchange>,
+    members: Arc<MemberList>,
+    transport: Arc<RedisTransport>,
+    exchange: Arc<Dispatcher>,
     namespaces: Namespaces,
     _tasks: [AbortOnDropHandle<()>; 2],
 }
@@ -152,8 +167,15 @@ impl RedisNode {
     /// # Errors
     /// [`RoomsError::BadName`], [`RoomsError::Serve`].
     pub async fn rooms(&self, namespace: impl AsRef<str>) -> Result<Rooms, RoomsError> {
-        let Inner { me, key, exchange, namespaces, .. } = &*self.inner;
-        namespaces.open(namespace.as_ref(), me.clone(), Store::Redis(self.presence(), key.clone()), exchange).await
+        let Inner { me, rooms_prefix, exchange, namespaces, .. } = &*self.inner;
+        namespaces
+            .open(
+                namespace.as_ref(),
+                me.clone(),
+                DirectoryStore::Redis(self.presence(), rooms_prefix.clone()),
+                exchange,
+            )
+            .await
     }
 
     /// This node's name.
@@ -163,12 +185,12 @@ impl RedisNode {
 
     /// Returns the Redis address, without user and password.
     pub fn redis(&self) -> &str {
-        &self.inner.presence.backend().place
+        &self.inner.presence.backend().endpoint
     }
 
     /// Returns the current members and a stream of later changes.
     pub fn members(&self) -> RedisMembers {
-        self.inner.roll.members()
+        self.inner.members.subscribe()
     }
 
     /// Queries Redis for the nodes that currently have a lease.
@@ -178,7 +200,7 @@ impl RedisNode {
     pub async fn ask_members(&self) -> Result<Vec<(RedisMember, MemberState)>, Error> {
         let backend = self.inner.presence.backend();
         backend.check_open()?;
-        members::ask(backend).await.map_err(|fault| backend.error(fault))
+        members::fetch(backend).await.map_err(|fault| backend.error(fault))
     }
 
     /// Waits until this node holds its lease. A node holds it after starting, but can lose it if Redis loses its data
@@ -189,9 +211,9 @@ impl RedisNode {
     pub async fn ready(&self) -> Result<(), Error> {
         let backend = self.inner.presence.backend();
         backend.check_open()?;
-        let mut holding = backend.holding.subscribe();
+        let mut lease_state = backend.lease_state.subscribe();
         // The sender is owned by the backend, which outlives this call.
-        holding.wait_for(super::lease::Holding::is_held).await.map_err(|_| Error::Closed)?;
+        lease_state.wait_for(super::lease::RedisLeaseState::is_held).await.map_err(|_| Error::Closed)?;
         Ok(())
     }
 
@@ -202,7 +224,7 @@ impl RedisNode {
     /// [`Error::Backend`] if this did not finish within five command timeouts. The message says what remains and when
     /// it will be removed.
     pub async fn leave(self) -> Result<(), Error> {
-        self.inner.post.say_goodbye().await;
+        self.inner.transport.announce_leave().await;
         self.inner.exchange.close();
         self.presence().leave().await
     }
@@ -216,14 +238,14 @@ impl RedisNode {
     /// Returns the node's metrics.
     pub fn stats(&self) -> RedisStats {
         let backend = self.inner.presence.backend();
-        let members = self.inner.roll.members().current();
+        let members = self.inner.members.subscribe().current();
         RedisStats {
             connected: backend.link.is_up(),
-            lease_held: backend.holding.borrow().is_held()
-                && backend.good_until.lock().is_some_and(|until| tokio::time::Instant::now() < until),
-            owned_rows: backend.belongings.lock().len(),
+            lease_held: backend.lease_state.borrow().is_held()
+                && backend.lease_expiry.lock().is_some_and(|until| tokio::time::Instant::now() < until),
+            owned_rows: backend.owned_cache.lock().len(),
             topics: backend.topics.subscribers.names().len(),
-            blocked_pops: backend.pops.open.load(Ordering::Acquire),
+            blocked_pops: backend.pops.active.load(Ordering::Acquire),
             members_up: members.iter().filter(|(_, state)| *state == MemberState::Up).count(),
         }
     }

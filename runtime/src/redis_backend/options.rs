@@ -9,12 +9,12 @@ use redis::{Client, ConnectionAddr, ConnectionInfo, IntoConnectionInfo};
 
 use super::connect::Dialer;
 use super::connection::Timeouts;
-use super::error::{BACKEND, Fault, backend};
+use super::error::{BACKEND, RedisFault, backend_error};
 use super::presence::RedisPresence;
 use crate::NodeId;
 
 /// The header line of a PEM certificate.
-const BEGIN: &[u8] = b"-----BEGIN CERTIFICATE-----";
+const PEM_HEADER: &[u8] = b"-----BEGIN CERTIFICATE-----";
 
 /// Caller-supplied Redis clients, one for each role. Each client opens its own connections.
 #[derive(Debug, Clone)]
@@ -78,7 +78,7 @@ impl Default for RedisBuilder {
             timeouts: Timeouts {
                 connect: Duration::from_secs(5),
                 command: Duration::from_secs(2),
-                wait: Duration::ZERO,
+                startup: Duration::ZERO,
             },
             limits: None,
         }
@@ -206,7 +206,7 @@ impl RedisBuilder {
     /// Sets how long [`connect`](Self::connect) retries while Redis is unavailable. The default is zero, which means no
     /// retries.
     pub fn wait_for_redis(mut self, wait: Duration) -> Self {
-        self.timeouts.wait = wait;
+        self.timeouts.startup = wait;
         self
     }
 
@@ -225,7 +225,7 @@ impl RedisBuilder {
     /// address is invalid.
     pub async fn connect(self) -> Result<RedisPresence, Error> {
         if let Some(name) = &self.name {
-            NodeId::new(name).map_err(|error| backend(error.to_string()))?;
+            NodeId::new(name).map_err(|error| backend_error(error.to_string()))?;
         }
         let dialers = self.dialers()?;
         RedisPresence::connect(self, dialers).await
@@ -235,37 +235,37 @@ impl RedisBuilder {
     pub(super) fn dialers(&self) -> Result<Dialers, Error> {
         if let Some(RedisClients { publish, subscribe, data }) = &self.clients {
             let [publish, subscribe, data] =
-                [publish, subscribe, data].map(|client| Dialer::of(client, self.timeouts.connect));
+                [publish, subscribe, data].map(|client| Dialer::from_client(client, self.timeouts.connect));
             return Ok(Dialers { publish: Some(publish), subscribe, data });
         }
         let roots = self.root_certificates.as_deref();
-        if roots.is_some_and(|pem| !pem.windows(BEGIN.len()).any(|words| words == BEGIN)) {
-            return Err(backend(
+        if roots.is_some_and(|pem| !pem.windows(PEM_HEADER.len()).any(|window| window == PEM_HEADER)) {
+            return Err(backend_error(
                 "its root certificates contain no certificate in PEM format (-----BEGIN CERTIFICATE-----)",
             ));
         }
         if self.host.as_deref().is_some_and(|host| !is_host(host)) {
-            return Err(backend(
+            return Err(backend_error(
                 "its `host` is not a valid host name or IP address; omit the port, user and password, which have their \
                  own settings",
             ));
         }
         let info = self.connection_info().map_err(|error| {
-            backend(format!(
+            backend_error(format!(
                 "its address cannot be used: {error}; the format is redis://user:password@host:port/database, and in a \
                  password `#` is %23, `/` %2F, `?` %3F, `@` %40 and `%` %25; or set the password separately \
                  (`password`)"
             ))
         })?;
-        let data = Dialer::to(info, roots, self.timeouts.connect);
-        let data = data.map_err(|error| backend(format!("its address cannot be used: {error}")))?;
+        let data = Dialer::from_info(info, roots, self.timeouts.connect);
+        let data = data.map_err(|error| backend_error(format!("its address cannot be used: {error}")))?;
         Ok(Dialers { publish: None, subscribe: data.clone(), data })
     }
 
     fn connection_info(&self) -> redis::RedisResult<ConnectionInfo> {
         // Reject an unescaped `?` or `#` in a password: the text before it would be taken for the host and shown.
-        let is_cut = self.url.split_once(['?', '#']).is_some_and(|(_, rest)| rest.contains('@'));
-        let url = if is_cut { "" } else { self.url.as_str() };
+        let is_truncated = self.url.split_once(['?', '#']).is_some_and(|(_, rest)| rest.contains('@'));
+        let url = if is_truncated { "" } else { self.url.as_str() };
         let info = url.into_connection_info()?;
         let mut settings = info.redis_settings().clone();
         if let Some(user) = &self.user {
@@ -282,11 +282,11 @@ impl RedisBuilder {
     }
 
     /// Applies the explicit settings to the address from the URL.
-    fn address(&self, said: ConnectionAddr) -> ConnectionAddr {
+    fn address(&self, from_url: ConnectionAddr) -> ConnectionAddr {
         if let Some(path) = &self.unix_socket {
             return ConnectionAddr::Unix(path.clone());
         }
-        let (tls, insecure, host, port) = match said {
+        let (tls, insecure, host, port) = match from_url {
             ConnectionAddr::Tcp(host, port) => (self.tls, false, host, port),
             ConnectionAddr::TcpTls { host, port, insecure, .. } => (true, insecure, host, port),
             // Keep a socket path unless a host or port overrides it.
@@ -311,17 +311,17 @@ fn is_host(text: &str) -> bool {
 }
 
 /// Converts a connection failure into an error with advice.
-pub(super) fn not_connected(address: &str, error: &redis::RedisError) -> Error {
+pub(super) fn connect_error(description: &str, error: &redis::RedisError) -> Error {
     if error.is_io_error() {
-        return backend(format!(
-            "{address} cannot be reached: {error}; start it, check the address (`rediss://` is TLS, `redis://` is \
+        return backend_error(format!(
+            "{description} cannot be reached: {error}; start it, check the address (`rediss://` is TLS, `redis://` is \
              not), or set `wait_for_redis` to wait for it"
         ));
     }
     if error.kind() == redis::ErrorKind::AuthenticationFailed {
-        return backend(format!("{address} rejected the user or password: {error}"));
+        return backend_error(format!("{description} rejected the user or password: {error}"));
     }
-    Fault::of(error).into_error(address)
+    RedisFault::classify(error).into_error(description)
 }
 
 impl fmt::Debug for RedisBuilder {

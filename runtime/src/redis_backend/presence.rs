@@ -15,16 +15,16 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::backend::{Backend, Belongs};
-use super::blocking_pops::Pops;
-use super::connection::Link;
-use super::error::backend;
-use super::lease::{self, Holding, Keeper};
-use super::options::{Dialers, RedisBuilder, not_connected};
-use super::owned_cache::Belongings;
-use super::pubsub::Topics;
+use super::backend::{Backend, EntryOwner};
+use super::blocking_pops::PopPool;
+use super::connection::RedisLink;
+use super::error::backend_error;
+use super::lease::{self, LeaseManager, RedisLeaseState};
+use super::options::{Dialers, RedisBuilder, connect_error};
+use super::owned_cache::OwnedCache;
+use super::pubsub::RedisPubSub;
 use super::scripts::Scripts;
-use super::server_checks::survey;
+use super::server_checks::check_server;
 #[cfg(doc)]
 use crate::Presence;
 
@@ -39,34 +39,34 @@ use crate::Presence;
 /// expires. Call [`leave`](Self::leave) to remove them immediately.
 #[derive(Clone)]
 pub struct RedisPresence {
-    pub(super) scope: Arc<Scope>,
+    pub(super) scope: Arc<RedisScope>,
     pub(super) ack: Ack,
 }
 
 /// The owner for which a handle writes and subscribes.
-pub(super) struct Scope {
+pub(super) struct RedisScope {
     backend: Arc<Backend>,
-    pub(super) belongs: Belongs,
-    pub(super) family: u64,
+    pub(super) owner: EntryOwner,
+    pub(super) handle_id: u64,
 }
 
-impl Drop for Scope {
+impl Drop for RedisScope {
     fn drop(&mut self) {
-        if let Belongs::Session(session @ 1..) = self.belongs {
+        if let EntryOwner::Session(session @ 1..) = self.owner {
             self.backend.topics.subscribers.end_session(session);
             // If the lease task is gone, the presence has stopped and its entries are removed with its lease.
-            let _ = self.backend.ended.send(session);
+            let _ = self.backend.ended_sessions.send(session);
         }
     }
 }
 
 impl fmt::Debug for RedisPresence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Scope { backend, belongs, .. } = &*self.scope;
+        let RedisScope { backend, owner, .. } = &*self.scope;
         f.debug_struct("RedisPresence")
-            .field("address", &backend.address)
+            .field("address", &backend.description)
             .field("name", &backend.name)
-            .field("belongs", belongs)
+            .field("belongs", owner)
             .finish_non_exhaustive()
     }
 }
@@ -78,52 +78,52 @@ impl RedisPresence {
     }
 
     pub(super) async fn connect(options: RedisBuilder, dialers: Dialers) -> Result<Self> {
-        let place = dialers.data.place();
-        let address = format!("Redis at {place}");
+        let endpoint = dialers.data.endpoint();
+        let description = format!("Redis at {endpoint}");
         let limits = options.limits.clone().unwrap_or_else(default_limits);
         let timeouts = options.timeouts;
-        let linked = |dialer, companion| {
-            let address = &address;
+        let connect_link = |dialer, companion| {
+            let description = &description;
             async move {
-                let link = Link::connect(dialer, timeouts, companion).await;
-                link.map(Arc::new).map_err(|error| not_connected(address, &error))
+                let link = RedisLink::connect(dialer, timeouts, companion).await;
+                link.map(Arc::new).map_err(|error| connect_error(description, &error))
             }
         };
-        let publishing = match dialers.publish {
-            Some(dialer) => Some(linked(dialer, None).await?),
+        let publish_link = match dialers.publish {
+            Some(dialer) => Some(connect_link(dialer, None).await?),
             None => None,
         };
-        let link = linked(dialers.data.clone(), publishing.clone()).await?;
-        survey(&link, &address, &dialers.data, &options.key_prefix).await?;
-        let (ended, ends) = mpsc::unbounded_channel();
-        let none_yet = Holding::Lost { why: "the node has not acquired one yet".into() };
+        let link = connect_link(dialers.data.clone(), publish_link.clone()).await?;
+        check_server(&link, &description, &dialers.data, &options.key_prefix).await?;
+        let (ended_sessions, ended_receiver) = mpsc::unbounded_channel();
+        let no_lease = RedisLeaseState::Lost { reason: "the node has not acquired one yet".into() };
         let backend = Arc::new(Backend {
-            meta: [&options.key_prefix[..], b"headcount:"].concat(),
+            meta_prefix: [&options.key_prefix[..], b"headcount:"].concat(),
             name: options.name.unwrap_or_else(|| format!("node-{:016x}", super::random::<u64>())),
             timeouts,
             link,
-            publishing,
+            publish_link,
             scripts: Scripts::new(),
-            topics: Topics::start(dialers.subscribe, &options.key_prefix, limits.clone(), timeouts),
-            pops: Pops::new(dialers.data),
-            belongings: Mutex::new(Belongings::default()),
-            holding: watch::Sender::new(none_yet),
-            good_until: Mutex::new(None),
-            met: watch::Sender::default(),
-            ended,
+            topics: RedisPubSub::start(dialers.subscribe, &options.key_prefix, limits.clone(), timeouts),
+            pops: PopPool::new(dialers.data),
+            owned_cache: Mutex::new(OwnedCache::default()),
+            lease_state: watch::Sender::new(no_lease),
+            lease_expiry: Mutex::new(None),
+            lease_check: watch::Sender::default(),
+            ended_sessions,
             closed: AtomicBool::new(false),
-            families: AtomicU64::new(1),
-            sessions: AtomicU32::new(0),
-            keeper: Mutex::new(None),
-            place,
-            address,
+            next_handle_id: AtomicU64::new(1),
+            last_session: AtomicU32::new(0),
+            lease_task: Mutex::new(None),
+            endpoint,
+            description,
             prefix: options.key_prefix,
             limits,
         });
-        let keeper = Keeper::take(&backend, options.lease).await?;
-        *backend.keeper.lock() =
-            Some(AbortOnDropHandle::new(tokio::spawn(keeper.keep(Arc::downgrade(&backend), ends))));
-        Ok(Self { scope: Scope::new(&backend, Belongs::Everybody), ack: Ack::Local })
+        let lease_manager = LeaseManager::start(&backend, options.lease).await?;
+        *backend.lease_task.lock() =
+            Some(AbortOnDropHandle::new(tokio::spawn(lease_manager.run(Arc::downgrade(&backend), ended_receiver))));
+        Ok(Self { scope: RedisScope::new(&backend, EntryOwner::Shared), ack: Ack::Local })
     }
 
     /// Returns this node's name.
@@ -153,10 +153,10 @@ pub(super) fn default_limits() -> Limits {
     limits
 }
 
-impl Scope {
-    fn new(backend: &Arc<Backend>, belongs: Belongs) -> Arc<Self> {
-        let family = backend.families.fetch_add(1, Ordering::Relaxed);
-        Arc::new(Self { backend: Arc::clone(backend), belongs, family })
+impl RedisScope {
+    fn new(backend: &Arc<Backend>, owner: EntryOwner) -> Arc<Self> {
+        let handle_id = backend.next_handle_id.fetch_add(1, Ordering::Relaxed);
+        Arc::new(Self { backend: Arc::clone(backend), owner, handle_id })
     }
 }
 
@@ -171,15 +171,15 @@ impl RedisPresence {
     }
 
     /// The error for an attempt to watch keys, which this backend does not support.
-    pub(crate) fn cannot_be_watched(&self) -> Error {
-        backend(format!(
+    pub(crate) fn watch_unsupported(&self) -> Error {
+        backend_error(format!(
             "{} does not report changes, so keys cannot be watched; poll them, or use the cluster backend",
-            self.backend().address
+            self.backend().description
         ))
     }
 
     /// Returns a handle with a different owner.
-    pub(super) fn with_scope(&self, belongs: Belongs) -> Self {
-        Self { scope: Scope::new(self.backend(), belongs), ack: self.ack }
+    pub(super) fn with_scope(&self, owner: EntryOwner) -> Self {
+        Self { scope: RedisScope::new(self.backend(), owner), ack: self.ack }
     }
 }

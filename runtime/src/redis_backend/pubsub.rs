@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use headcount_presence::pubsub::Kind;
+use headcount_presence::pubsub::SubscriptionKind;
 use headcount_presence::pubsub::direct::DIRECT_PREFIX;
 use headcount_presence::{Error, Event, Limits, Subscribers};
 use parking_lot::Mutex;
@@ -22,56 +22,60 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::backend::Backend;
 use super::connect::Dialer;
-use super::connection::{Pause, Timeouts};
-use super::error::Fault;
-use super::incoming::{Incoming, Next};
+use super::connection::{ReconnectBackoff, Timeouts};
+use super::error::RedisFault;
+use super::incoming::{IncomingItem, IncomingQueue};
 
-type Name = (Kind, Bytes);
-type Confirm = oneshot::Sender<Result<(), Fault>>;
+type TopicKey = (SubscriptionKind, Bytes);
+type ConfirmSender = oneshot::Sender<Result<(), RedisFault>>;
 
 /// Internal node-to-node topics, which users do not subscribe to.
-struct Direct {
+struct DirectListener {
     topics: Vec<Vec<u8>>,
     /// Called with each message in order, or with `None` for a gap. It must return quickly.
-    hear: Box<dyn Fn(Option<Bytes>) + Send + Sync>,
+    on_message: Box<dyn Fn(Option<Bytes>) + Send + Sync>,
 }
 
 /// A command for the connection task.
-enum Order {
-    Listen(Direct),
-    Subscribe(Name, Confirm),
-    Abandon(Name),
+enum PubSubCommand {
+    Listen(DirectListener),
+    Subscribe(TopicKey, ConfirmSender),
+    Unsubscribe(TopicKey),
 }
 
 /// This process's subscriptions in Redis.
 #[derive(Debug)]
-pub(super) struct Topics {
+pub(super) struct RedisPubSub {
     pub(super) subscribers: Arc<Subscribers>,
-    orders: mpsc::UnboundedSender<Order>,
+    commands: mpsc::UnboundedSender<PubSubCommand>,
     task: Mutex<Option<AbortOnDropHandle<()>>>,
 }
 
-impl Topics {
+impl RedisPubSub {
     pub(super) fn start(dialer: Dialer, prefix: &[u8], limits: Limits, timeouts: Timeouts) -> Self {
         let queue_bytes = limits.peer_queue_bytes;
-        let (orders, ordered) = mpsc::unbounded_channel();
-        let abandon = orders.clone();
+        let (commands, receiver) = mpsc::unbounded_channel();
+        let unsubscribe_sender = commands.clone();
         let subscribers = Subscribers::new(limits, super::random(), move |kind, name| {
             // If the task is gone, there is nothing to unsubscribe from.
-            let _ = abandon.send(Order::Abandon((kind, Bytes::copy_from_slice(name))));
+            let _ = unsubscribe_sender.send(PubSubCommand::Unsubscribe((kind, Bytes::copy_from_slice(name))));
         });
-        let wire = Wire {
+        let worker = PubSubTask {
             dialer,
             queue_bytes,
             timeouts,
             prefix: prefix.to_vec(),
-            escaped: escape_glob(prefix),
+            escaped_prefix: escape_glob(prefix),
             subscribers: Arc::downgrade(&subscribers),
             confirmed: BTreeSet::new(),
-            waiting: Vec::new(),
+            pending: Vec::new(),
             direct: None,
         };
-        Self { subscribers, orders, task: Mutex::new(Some(AbortOnDropHandle::new(tokio::spawn(wire.run(ordered))))) }
+        Self {
+            subscribers,
+            commands,
+            task: Mutex::new(Some(AbortOnDropHandle::new(tokio::spawn(worker.run(receiver))))),
+        }
     }
 
     /// Ends all subscriptions and the connection.
@@ -82,10 +86,10 @@ impl Topics {
 
     /// Subscribes to a topic or pattern. The receiver resolves when Redis has confirmed or rejected it. Must be called
     /// for every subscriber, in order.
-    pub(super) fn ask(&self, kind: Kind, name: &[u8]) -> oneshot::Receiver<Result<(), Fault>> {
+    pub(super) fn subscribe(&self, kind: SubscriptionKind, name: &[u8]) -> oneshot::Receiver<Result<(), RedisFault>> {
         let (confirm, confirmed) = oneshot::channel();
         // If the task is gone, the receiver reports the error.
-        let _ = self.orders.send(Order::Subscribe((kind, Bytes::copy_from_slice(name)), confirm));
+        let _ = self.commands.send(PubSubCommand::Subscribe((kind, Bytes::copy_from_slice(name)), confirm));
         confirmed
     }
 
@@ -93,58 +97,60 @@ impl Topics {
     pub(super) async fn listen(
         &self,
         topics: Vec<Vec<u8>>,
-        hear: impl Fn(Option<Bytes>) + Send + Sync + 'static,
+        on_message: impl Fn(Option<Bytes>) + Send + Sync + 'static,
         backend: &Backend,
     ) -> Result<(), Error> {
         // If the task is gone, the receivers below report the error.
-        let _ = self.orders.send(Order::Listen(Direct { topics: topics.clone(), hear: Box::new(hear) }));
+        let _ = self
+            .commands
+            .send(PubSubCommand::Listen(DirectListener { topics: topics.clone(), on_message: Box::new(on_message) }));
         for topic in &topics {
-            backend.confirmed(self.ask(Kind::Topic, topic)).await?;
+            backend.await_subscribed(self.subscribe(SubscriptionKind::Topic, topic)).await?;
         }
         Ok(())
     }
 }
 
 /// The state of the connection task.
-struct Wire {
+struct PubSubTask {
     dialer: Dialer,
     /// The size limit of the incoming queue.
     queue_bytes: usize,
     timeouts: Timeouts,
     prefix: Vec<u8>,
     /// The prefix, escaped for use in a pattern.
-    escaped: Vec<u8>,
+    escaped_prefix: Vec<u8>,
     subscribers: Weak<Subscribers>,
     /// The subscriptions that Redis has confirmed, on this or the previous connection.
-    confirmed: BTreeSet<Name>,
-    waiting: Vec<(Name, Confirm)>,
-    direct: Option<Direct>,
+    confirmed: BTreeSet<TopicKey>,
+    pending: Vec<(TopicKey, ConfirmSender)>,
+    direct: Option<DirectListener>,
 }
 
-impl Wire {
-    async fn run(mut self, mut orders: mpsc::UnboundedReceiver<Order>) {
-        let mut pause = Pause::new();
+impl PubSubTask {
+    async fn run(mut self, mut commands: mpsc::UnboundedReceiver<PubSubCommand>) {
+        let mut backoff = ReconnectBackoff::new();
         loop {
             match self.connect().await {
                 Ok((sink, stream)) => {
-                    pause = Pause::new();
-                    let Err(error) = self.carry(sink, stream, &mut orders).await else { return };
+                    backoff = ReconnectBackoff::new();
+                    let Err(error) = self.run_connection(sink, stream, &mut commands).await else { return };
                     tracing::warn!(%error, "the pub/sub connection was lost; this node is reconnecting and notifies \
                         its subscribers of a gap");
                 }
                 Err(error) => tracing::debug!(%error, "the pub/sub connection is not established yet"),
             }
-            let rest = tokio::time::sleep(pause.next());
-            tokio::pin!(rest);
+            let delay = tokio::time::sleep(backoff.next_delay());
+            tokio::pin!(delay);
             loop {
                 tokio::select! {
                     biased;
-                    () = &mut rest => break,
-                    order = orders.recv() => match order {
+                    () = &mut delay => break,
+                    command = commands.recv() => match command {
                         None => return,
-                        Some(Order::Listen(direct)) => self.direct = Some(direct),
-                        Some(Order::Subscribe(name, confirm)) => self.waiting.push((name, confirm)),
-                        Some(Order::Abandon(name)) => drop(self.confirmed.remove(&name)),
+                        Some(PubSubCommand::Listen(direct)) => self.direct = Some(direct),
+                        Some(PubSubCommand::Subscribe(name, confirm)) => self.pending.push((name, confirm)),
+                        Some(PubSubCommand::Unsubscribe(name)) => drop(self.confirmed.remove(&name)),
                     }
                 }
             }
@@ -153,65 +159,65 @@ impl Wire {
 
     /// Connects and resubscribes to everything, then notifies the existing subscribers of a gap.
     async fn connect(&mut self) -> Result<(PubSubSink, PubSubStream), RedisError> {
-        let (mut sink, stream) = self.dialer.listen().await?.split();
+        let (mut sink, stream) = self.dialer.open_pubsub().await?.split();
         let Some(subscribers) = self.subscribers.upgrade() else { return Ok((sink, stream)) };
-        let mut names: BTreeSet<Name> = subscribers.names().into_iter().collect();
+        let mut names: BTreeSet<TopicKey> = subscribers.names().into_iter().collect();
         let direct = self.direct.iter().flat_map(|direct| &direct.topics);
-        names.extend(direct.map(|topic| (Kind::Topic, Bytes::copy_from_slice(topic))));
-        let mut refused = BTreeMap::new();
+        names.extend(direct.map(|topic| (SubscriptionKind::Topic, Bytes::copy_from_slice(topic))));
+        let mut rejected = BTreeMap::new();
         for name in &names {
             if let Err(fault) = self.subscribe(&mut sink, name).await? {
                 tracing::warn!(topic = ?name.1, ?fault, "subscribers receive no messages on this topic, because the \
                     Redis ACL does not allow it");
-                refused.insert(name.clone(), fault);
+                rejected.insert(name.clone(), fault);
             }
         }
-        names.retain(|name| !refused.contains_key(name));
+        names.retain(|name| !rejected.contains_key(name));
         let before = std::mem::replace(&mut self.confirmed, names);
-        self.tell_gap(&before);
-        for (name, confirm) in self.waiting.drain(..) {
+        self.notify_gap(&before);
+        for (name, confirm) in self.pending.drain(..) {
             // The caller may have stopped waiting.
-            let _ = confirm.send(refused.get(&name).cloned().map_or(Ok(()), Err));
+            let _ = confirm.send(rejected.get(&name).cloned().map_or(Ok(()), Err));
         }
         Ok((sink, stream))
     }
 
     /// Processes commands and messages until the connection fails or the command channel closes.
-    async fn carry(
+    async fn run_connection(
         &mut self,
         mut sink: PubSubSink,
         stream: PubSubStream,
-        orders: &mut mpsc::UnboundedReceiver<Order>,
+        commands: &mut mpsc::UnboundedReceiver<PubSubCommand>,
     ) -> Result<(), RedisError> {
-        let incoming = Arc::new(Incoming::new(self.queue_bytes));
-        let filled = Arc::clone(&incoming);
-        let _filling = AbortOnDropHandle::new(tokio::spawn(async move { filled.fill(stream).await }));
-        let mut beat = tokio::time::interval(self.timeouts.command * 2);
+        let incoming = Arc::new(IncomingQueue::new(self.queue_bytes));
+        let queue = Arc::clone(&incoming);
+        let _filling = AbortOnDropHandle::new(tokio::spawn(async move { queue.fill(stream).await }));
+        let mut ping_interval = tokio::time::interval(self.timeouts.command * 2);
         loop {
             tokio::select! {
                 // Poll messages last, so that a flood of them cannot starve subscribe commands.
                 biased;
                 // Ping, because the server may have disappeared without closing the connection.
-                _ = beat.tick() => drop(within(self.timeouts.command * 3, sink.ping::<redis::Value>()).await?),
-                order = orders.recv() => match order {
+                _ = ping_interval.tick() => drop(with_timeout(self.timeouts.command * 3, sink.ping::<redis::Value>()).await?),
+                command = commands.recv() => match command {
                     None => return Ok(()),
-                    Some(order) => self.carry_out(&mut sink, order).await?,
+                    Some(command) => self.handle_command(&mut sink, command).await?,
                 },
-                next = incoming.next() => match next {
-                    Next::Message(message) => self.hand_out(&message),
-                    Next::Gap => self.tell_gap(&self.confirmed),
-                    Next::End => return Err(std::io::Error::from(std::io::ErrorKind::ConnectionReset).into()),
+                next = incoming.recv() => match next {
+                    IncomingItem::Message(message) => self.deliver(&message),
+                    IncomingItem::Gap => self.notify_gap(&self.confirmed),
+                    IncomingItem::End => return Err(std::io::Error::from(std::io::ErrorKind::ConnectionReset).into()),
                 },
             }
         }
     }
 
     /// Notifies the subscribers of these names that messages may have been lost.
-    fn tell_gap(&self, names: &BTreeSet<Name>) {
+    fn notify_gap(&self, names: &BTreeSet<TopicKey>) {
         if let Some(direct) = &self.direct
             && names.iter().any(|(_, name)| name.starts_with(DIRECT_PREFIX))
         {
-            (direct.hear)(None);
+            (direct.on_message)(None);
         }
         let Some(subscribers) = self.subscribers.upgrade() else { return };
         for (kind, name) in names {
@@ -219,14 +225,14 @@ impl Wire {
         }
     }
 
-    async fn carry_out(&mut self, sink: &mut PubSubSink, order: Order) -> Result<(), RedisError> {
-        match order {
-            Order::Listen(direct) => self.direct = Some(direct),
-            Order::Subscribe(name, confirm) => {
+    async fn handle_command(&mut self, sink: &mut PubSubSink, command: PubSubCommand) -> Result<(), RedisError> {
+        match command {
+            PubSubCommand::Listen(direct) => self.direct = Some(direct),
+            PubSubCommand::Subscribe(name, confirm) => {
                 if !self.confirmed.contains(&name) {
                     match self.subscribe(sink, &name).await {
                         Err(error) => {
-                            self.waiting.push((name, confirm));
+                            self.pending.push((name, confirm));
                             return Err(error);
                         }
                         Ok(Err(fault)) => {
@@ -239,14 +245,18 @@ impl Wire {
                 // The caller may have stopped waiting.
                 let _ = confirm.send(Ok(()));
             }
-            Order::Abandon(name) => {
+            PubSubCommand::Unsubscribe(name) => {
                 if !self.confirmed.remove(&name) {
                     return Ok(());
                 }
-                let physical = self.physical(&name);
+                let prefixed = self.prefixed(&name);
                 let done = match name.0 {
-                    Kind::Topic => within(self.timeouts.command * 3, sink.unsubscribe(physical)).await,
-                    Kind::Pattern => within(self.timeouts.command * 3, sink.punsubscribe(physical)).await,
+                    SubscriptionKind::Topic => {
+                        with_timeout(self.timeouts.command * 3, sink.unsubscribe(prefixed)).await
+                    }
+                    SubscriptionKind::Pattern => {
+                        with_timeout(self.timeouts.command * 3, sink.punsubscribe(prefixed)).await
+                    }
                 };
                 done?;
             }
@@ -255,28 +265,28 @@ impl Wire {
     }
 
     /// Subscribes to a name. The inner error is an ACL rejection, and the outer one a connection failure.
-    async fn subscribe(&self, sink: &mut PubSubSink, name: &Name) -> Result<Result<(), Fault>, RedisError> {
-        let physical = self.physical(name);
-        let outcome = match name.0 {
-            Kind::Topic => within(self.timeouts.command * 3, sink.subscribe(physical)).await,
-            Kind::Pattern => within(self.timeouts.command * 3, sink.psubscribe(physical)).await,
+    async fn subscribe(&self, sink: &mut PubSubSink, name: &TopicKey) -> Result<Result<(), RedisFault>, RedisError> {
+        let prefixed = self.prefixed(name);
+        let result = match name.0 {
+            SubscriptionKind::Topic => with_timeout(self.timeouts.command * 3, sink.subscribe(prefixed)).await,
+            SubscriptionKind::Pattern => with_timeout(self.timeouts.command * 3, sink.psubscribe(prefixed)).await,
         };
-        match outcome {
+        match result {
             Ok(()) => Ok(Ok(())),
-            Err(error) if error.code() == Some("NOPERM") => Ok(Err(Fault::of(&error))),
+            Err(error) if error.code() == Some("NOPERM") => Ok(Err(RedisFault::classify(&error))),
             Err(error) => Err(error),
         }
     }
 
     /// The name with the prefix, as used in Redis.
-    fn physical(&self, (kind, name): &Name) -> Vec<u8> {
+    fn prefixed(&self, (kind, name): &TopicKey) -> Vec<u8> {
         match kind {
-            Kind::Topic => [&self.prefix[..], name].concat(),
-            Kind::Pattern => [&self.escaped[..], name].concat(),
+            SubscriptionKind::Topic => [&self.prefix[..], name].concat(),
+            SubscriptionKind::Pattern => [&self.escaped_prefix[..], name].concat(),
         }
     }
 
-    fn hand_out(&self, message: &Msg) {
+    fn deliver(&self, message: &Msg) {
         let Some(subscribers) = self.subscribers.upgrade() else { return };
         let bytes = |value: redis::RedisResult<Vec<u8>>, skip: usize| {
             let bytes = Bytes::from(value.unwrap_or_default());
@@ -285,28 +295,28 @@ impl Wire {
         let topic = bytes(message.get_channel(), self.prefix.len());
         let payload = Bytes::copy_from_slice(message.get_payload_bytes());
         if message.from_pattern() {
-            let pattern = bytes(message.get_pattern(), self.escaped.len());
-            if is_beyond(&pattern, &topic) || topic.starts_with(DIRECT_PREFIX) {
+            let pattern = bytes(message.get_pattern(), self.escaped_prefix.len());
+            if is_spurious_match(&pattern, &topic) || topic.starts_with(DIRECT_PREFIX) {
                 return;
             }
             let event = Event::Message { topic, pattern: Some(pattern.clone()), payload };
-            subscribers.deliver(Kind::Pattern, &pattern, &event);
+            subscribers.deliver(SubscriptionKind::Pattern, &pattern, &event);
         } else if let Some(direct) = self.direct.as_ref().filter(|_| topic.starts_with(DIRECT_PREFIX)) {
-            (direct.hear)(Some(payload));
+            (direct.on_message)(Some(payload));
         } else {
             let event = Event::Message { topic: topic.clone(), pattern: None, payload };
-            subscribers.deliver(Kind::Topic, &topic, &event);
+            subscribers.deliver(SubscriptionKind::Topic, &topic, &event);
         }
     }
 }
 
-async fn within<T>(limit: Duration, work: impl Future<Output = Result<T, RedisError>>) -> Result<T, RedisError> {
+async fn with_timeout<T>(limit: Duration, work: impl Future<Output = Result<T, RedisError>>) -> Result<T, RedisError> {
     timeout(limit, work).await.unwrap_or_else(|_| Err(std::io::Error::from(std::io::ErrorKind::TimedOut).into()))
 }
 
 /// Whether a pattern can match a topic only because of the prefix. Without a prefix, an empty topic matches only the
 /// empty pattern.
-pub(super) fn is_beyond(pattern: &[u8], topic: &[u8]) -> bool {
+pub(super) fn is_spurious_match(pattern: &[u8], topic: &[u8]) -> bool {
     topic.is_empty() && !pattern.is_empty()
 }
 

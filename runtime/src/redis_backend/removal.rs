@@ -7,44 +7,46 @@
 use std::collections::BTreeMap;
 
 use super::backend::Backend;
-use super::error::Fault;
-use super::owned_cache::{Outcome, Place, Target};
+use super::error::RedisFault;
+use super::owned_cache::{OwnedKey, RemovalOutcome, RemovalTarget};
 
 /// A removal in flight. If it is dropped without a result, its outcome is unknown.
 #[derive(Debug)]
-pub(super) struct Removal<'a> {
+pub(super) struct RemovalGuard<'a> {
     backend: &'a Backend,
-    target: Target,
-    begun: BTreeMap<Place, i64>,
-    outcome: Outcome,
+    target: RemovalTarget,
+    affected: BTreeMap<OwnedKey, i64>,
+    outcome: RemovalOutcome,
 }
 
-impl<'a> Removal<'a> {
-    pub(super) fn begin(backend: &'a Backend, target: Target) -> Self {
-        let begun = backend.belongings.lock().begin_removal(&target);
-        Self { backend, target, begun, outcome: Outcome::Unknown }
+impl<'a> RemovalGuard<'a> {
+    pub(super) fn begin(backend: &'a Backend, target: RemovalTarget) -> Self {
+        let affected = backend.owned_cache.lock().begin_removal(&target);
+        Self { backend, target, affected, outcome: RemovalOutcome::Unknown }
     }
 
     /// Records that the removal was executed at or before `seq`.
-    pub(super) fn done(mut self, moment: i64) {
-        self.outcome = Outcome::Done { moment };
+    pub(super) fn mark_done(mut self, seq: i64) {
+        self.outcome = RemovalOutcome::Done { seq };
     }
 
     /// Records that Redis removed nothing.
-    pub(super) fn refused(mut self) {
-        self.outcome = Outcome::Refused;
+    pub(super) fn mark_rejected(mut self) {
+        self.outcome = RemovalOutcome::Rejected;
     }
 
-    pub(super) fn failed(self, fault: &Fault) {
+    pub(super) fn mark_failed(self, fault: &RedisFault) {
         match fault {
-            Fault::Unreachable { .. } | Fault::Refused { .. } | Fault::NameInUse(_) => self.refused(),
-            Fault::Lost(_) | Fault::Silent { .. } | Fault::Strange(_) => {}
+            RedisFault::Unreachable { .. } | RedisFault::Rejected { .. } | RedisFault::NameInUse(_) => {
+                self.mark_rejected()
+            }
+            RedisFault::Disconnected(_) | RedisFault::TimedOut { .. } | RedisFault::UnexpectedReply(_) => {}
         }
     }
 }
 
-impl Drop for Removal<'_> {
+impl Drop for RemovalGuard<'_> {
     fn drop(&mut self) {
-        self.backend.belongings.lock().end_removal(&self.target, &self.begun, self.outcome);
+        self.backend.owned_cache.lock().end_removal(&self.target, &self.affected, self.outcome);
     }
 }

@@ -6,33 +6,33 @@
 use bytes::Bytes;
 use redis::Value;
 
-use super::error::Fault;
-use super::owned_cache::Deadline;
+use super::error::RedisFault;
+use super::owned_cache::KeyExpiry;
 
-type Result<T> = std::result::Result<T, Fault>;
+type Result<T> = std::result::Result<T, RedisFault>;
 
-fn strange<T>(value: &Value) -> Result<T> {
+fn unexpected<T>(value: &Value) -> Result<T> {
     let mut text = format!("{value:?}");
     text.truncate(text.floor_char_boundary(100));
-    Err(Fault::Strange(text))
+    Err(RedisFault::UnexpectedReply(text))
 }
 
 pub(super) fn integer(value: Value) -> Result<i64> {
     match value {
         Value::Int(number) => Ok(number),
-        Value::Boolean(yes) => Ok(yes.into()),
+        Value::Boolean(flag) => Ok(flag.into()),
         Value::BulkString(text) => {
             let number = std::str::from_utf8(&text).ok().and_then(|text| text.parse().ok());
-            number.ok_or_else(|| Fault::Strange(String::from_utf8_lossy(&text).into_owned()))
+            number.ok_or_else(|| RedisFault::UnexpectedReply(String::from_utf8_lossy(&text).into_owned()))
         }
-        other => strange(&other),
+        other => unexpected(&other),
     }
 }
 
 /// Parses a key's expiry time, as observed at sequence number `seq`.
-pub(super) fn deadline(value: Value, moment: i64) -> Result<Deadline> {
+pub(super) fn expiry(value: Value, seq: i64) -> Result<KeyExpiry> {
     let at = integer(value)?;
-    Ok(Deadline { at: (at >= 0).then_some(at), moment })
+    Ok(KeyExpiry { at: (at >= 0).then_some(at), seq })
 }
 
 pub(super) fn count(value: Value) -> Result<usize> {
@@ -43,12 +43,12 @@ pub(super) fn flag(value: Value) -> Result<bool> {
     Ok(integer(value)? > 0)
 }
 
-pub(super) fn text(value: Value) -> Result<Option<Bytes>> {
+pub(super) fn bulk(value: Value) -> Result<Option<Bytes>> {
     match value {
         Value::Nil => Ok(None),
         Value::BulkString(bytes) => Ok(Some(bytes.into())),
         Value::SimpleString(text) | Value::VerbatimString { text, .. } => Ok(Some(text.into())),
-        other => strange(&other),
+        other => unexpected(&other),
     }
 }
 
@@ -56,24 +56,24 @@ pub(super) fn array(value: Value) -> Result<Vec<Value>> {
     match value {
         Value::Array(values) | Value::Set(values) => Ok(values),
         Value::Map(pairs) => Ok(pairs.into_iter().flat_map(<[Value; 2]>::from).collect()),
-        other => strange(&other),
+        other => unexpected(&other),
     }
 }
 
-pub(super) fn texts(value: Value) -> Result<Vec<Bytes>> {
-    array(value)?.into_iter().filter_map(|value| text(value).transpose()).collect()
+pub(super) fn bulks(value: Value) -> Result<Vec<Bytes>> {
+    array(value)?.into_iter().filter_map(|value| bulk(value).transpose()).collect()
 }
 
 pub(super) fn pairs(value: Value) -> Result<Vec<(Bytes, Bytes)>> {
-    Ok(in_pairs(texts(value)?))
+    Ok(pair_up(bulks(value)?))
 }
 
 /// Parses a reply as pairs of values.
 pub(super) fn value_pairs(value: Value) -> Result<Vec<(Value, Value)>> {
-    Ok(in_pairs(array(value)?))
+    Ok(pair_up(array(value)?))
 }
 
-fn in_pairs<T>(values: Vec<T>) -> Vec<(T, T)> {
+fn pair_up<T>(values: Vec<T>) -> Vec<(T, T)> {
     let mut values = values.into_iter();
     std::iter::from_fn(|| Some((values.next()?, values.next()?))).collect()
 }

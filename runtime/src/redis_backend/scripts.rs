@@ -21,13 +21,13 @@ macro_rules! scripts {
         /// All scripts, ready to be sent.
         #[derive(Debug)]
         pub(super) struct Scripts {
-            $(pub(super) $name: Prepared,)*
+            $(pub(super) $name: PreparedScript,)*
         }
 
         impl Scripts {
             pub(super) fn new() -> Self {
                 Self {
-                    $($name: Prepared::new(concat!(
+                    $($name: PreparedScript::new(concat!(
                         include_str!("lua/ownership.lua"), "\n", include_str!(concat!("lua/", stringify!($name), ".lua"))
                     )),)*
                 }
@@ -43,32 +43,32 @@ scripts!(
 
 /// A script and its SHA-1 hash.
 #[derive(Debug)]
-pub(super) struct Prepared {
+pub(super) struct PreparedScript {
     text: &'static str,
     hash: String,
 }
 
 /// A script with its keys and arguments.
 #[derive(Debug, Clone)]
-pub(super) struct Call {
+pub(super) struct ScriptCall {
     text: &'static str,
     hash: String,
     keys: Vec<Vec<u8>>,
     args: Vec<Vec<u8>>,
 }
 
-impl Prepared {
+impl PreparedScript {
     fn new(text: &'static str) -> Self {
         Self { text, hash: Script::new(text).get_hash().to_owned() }
     }
 
-    pub(super) fn call<'a>(&self, keys: impl IntoIterator<Item = &'a [u8]>) -> Call {
+    pub(super) fn call<'a>(&self, keys: impl IntoIterator<Item = &'a [u8]>) -> ScriptCall {
         let keys = keys.into_iter().map(<[u8]>::to_vec).collect();
-        Call { text: self.text, hash: self.hash.clone(), keys, args: Vec::new() }
+        ScriptCall { text: self.text, hash: self.hash.clone(), keys, args: Vec::new() }
     }
 }
 
-impl Call {
+impl ScriptCall {
     pub(super) fn arg(mut self, arg: impl AsRef<[u8]>) -> Self {
         self.args.push(arg.as_ref().to_vec());
         self
@@ -80,12 +80,12 @@ impl Call {
     }
 
     /// Builds an `EVALSHA` command, which works once Redis has cached the script.
-    pub(super) fn by_name(&self) -> Cmd {
+    pub(super) fn evalsha(&self) -> Cmd {
         self.command("EVALSHA", self.hash.as_bytes())
     }
 
     /// Builds an `EVAL` command with the full script.
-    pub(super) fn in_full(&self) -> Cmd {
+    pub(super) fn eval(&self) -> Cmd {
         self.command("EVAL", self.text.as_bytes())
     }
 

@@ -17,7 +17,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use headcount_cluster::{NodeId, Origin};
 use headcount_presence::Error;
-use headcount_presence::pubsub::direct::{Arrival, Losses};
+use headcount_presence::pubsub::direct::{DirectEvent, LossCount};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
@@ -25,50 +25,50 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::backend::Backend;
-use super::connection::Link;
+use super::connection::RedisLink;
 use super::members::RedisMembers;
 use super::reply;
 
 use crate::MemberState;
-use crate::rpc::envelope::{self, REPLIES, topic_of};
-use crate::rpc::transport::{Carrier, Posted, To, TooLong, Underway};
-use crate::rpc::{Exchange, RequestError};
+use crate::rpc::envelope::{self, REPLY_TOPIC, topic_of};
+use crate::rpc::transport::{InFlight, Recipients, SendReport, TooLong, Transport};
+use crate::rpc::{Dispatcher, RequestError};
 
 /// The broadcast topic. Its message format is version 1; a new format needs a new topic.
-const ALL: &[u8] = b"\0headcount:all:1";
+const BROADCAST_TOPIC: &[u8] = b"\0headcount:all:1";
 
 /// The maximum number of messages published in one pipeline.
-const AT_A_TIME: usize = 256;
+const MAX_PUBLISH_BATCH: usize = 256;
 
 /// The header of a message. Variants are encoded by position: append, never reorder.
 #[derive(Debug, Serialize, Deserialize)]
-struct Head {
+struct MessageHeader {
     node: NodeId,
     /// Chosen at random when the node starts.
     origin: Origin,
-    word: Word,
+    kind: MessageKind,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-enum Word {
+enum MessageKind {
     /// A request or reply on this topic follows.
-    Message { topic: Vec<u8> },
+    Data { topic: Vec<u8> },
     /// Messages from the sender were lost.
     Gap,
     /// All topics that the sender serves. It expects replies tagged with `round`, unless that is zero.
-    Serves { topics: BTreeSet<Vec<u8>>, round: u64 },
+    Announce { topics: BTreeSet<Vec<u8>>, round: u64 },
     /// The reply to `Announce`, with all topics that the sender serves.
-    Answers { topics: BTreeSet<Vec<u8>>, round: u64 },
+    AnnounceReply { topics: BTreeSet<Vec<u8>>, round: u64 },
     /// The sender is leaving.
-    Leaves,
+    Leave,
 }
 
 /// A message waiting to be published.
-struct Letter {
+struct Outgoing {
     topic: Vec<u8>,
     payload: Vec<u8>,
     /// Receives the number of subscribers that got the message.
-    heard: Option<oneshot::Sender<usize>>,
+    on_published: Option<oneshot::Sender<usize>>,
 }
 
 #[derive(Debug)]
@@ -78,9 +78,9 @@ struct Peer {
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct Directory {
     /// The topics that this node serves.
-    here: BTreeSet<Vec<u8>>,
+    local_topics: BTreeSet<Vec<u8>>,
     peers: BTreeMap<NodeId, Peer>,
     /// The announcements that are waiting for replies, by round.
     rounds: BTreeMap<u64, mpsc::UnboundedSender<()>>,
@@ -89,259 +89,281 @@ struct Known {
 
 /// State shared with the publishing task.
 #[derive(Debug, Default)]
-struct Outbox {
+struct PublisherState {
     bytes: AtomicUsize,
     /// Whether messages were lost since the last gap notification.
     has_lost: AtomicBool,
 }
 
 /// One node's transport.
-pub(super) struct Post {
+pub(super) struct RedisTransport {
     me: NodeId,
     origin: Origin,
     backend: Arc<Backend>,
-    exchange: OnceLock<Weak<Exchange>>,
-    known: Mutex<Known>,
-    outbox: Arc<Outbox>,
-    letters: mpsc::UnboundedSender<Letter>,
+    exchange: OnceLock<Weak<Dispatcher>>,
+    directory: Mutex<Directory>,
+    outbox: Arc<PublisherState>,
+    queue: mpsc::UnboundedSender<Outgoing>,
     _publishing: AbortOnDropHandle<()>,
 }
 
-impl Post {
+impl RedisTransport {
     /// Subscribes to messages from other nodes, and returns once it has discovered them.
-    pub(super) async fn start(me: NodeId, backend: &Arc<Backend>) -> (Arc<Self>, Arc<Exchange>) {
+    pub(super) async fn start(me: NodeId, backend: &Arc<Backend>) -> (Arc<Self>, Arc<Dispatcher>) {
         let origin = Origin(super::random());
-        let (letters, queued) = mpsc::unbounded_channel();
-        let outbox = Arc::<Outbox>::default();
-        let link = Arc::clone(backend.publishing.as_ref().unwrap_or(&backend.link));
-        let gap = Letter {
-            topic: backend.key(ALL),
-            payload: envelope::seal(&Head { node: me.clone(), origin, word: Word::Gap }),
-            heard: None,
+        let (queue, queued) = mpsc::unbounded_channel();
+        let outbox = Arc::<PublisherState>::default();
+        let link = Arc::clone(backend.publish_link.as_ref().unwrap_or(&backend.link));
+        let gap = Outgoing {
+            topic: backend.prefixed(BROADCAST_TOPIC),
+            payload: envelope::encode(&MessageHeader { node: me.clone(), origin, kind: MessageKind::Gap }),
+            on_published: None,
         };
-        let publishing = AbortOnDropHandle::new(tokio::spawn(publish(link, queued, Arc::clone(&outbox), gap)));
-        let post = Arc::new(Self {
+        let publishing = AbortOnDropHandle::new(tokio::spawn(run_publisher(link, queued, Arc::clone(&outbox), gap)));
+        let transport = Arc::new(Self {
             me: me.clone(),
             origin,
             backend: Arc::clone(backend),
             exchange: OnceLock::new(),
-            known: Mutex::default(),
+            directory: Mutex::default(),
             outbox,
-            letters,
+            queue,
             _publishing: publishing,
         });
-        let exchange = Exchange::new(me, backend.limits.clone(), Arc::clone(&post) as Arc<dyn Carrier>);
+        let exchange = Dispatcher::new(me, backend.limits.clone(), Arc::clone(&transport) as Arc<dyn Transport>);
         // Cannot fail: the transport was just created and nothing else sets this.
-        let _ = post.exchange.set(Arc::downgrade(&exchange));
-        let hearing = Arc::downgrade(&post);
-        let hear = move |message: Option<Bytes>| {
-            if let Some(post) = hearing.upgrade() {
-                post.hear(message);
+        let _ = transport.exchange.set(Arc::downgrade(&exchange));
+        let weak = Arc::downgrade(&transport);
+        let on_message = move |message: Option<Bytes>| {
+            if let Some(transport) = weak.upgrade() {
+                transport.receive(message);
             }
         };
-        let listening = backend.topics.listen(vec![ALL.to_vec(), topic_to(origin)], hear, backend).await;
-        match listening.and(post.announce().await) {
+        let listening =
+            backend.topics.listen(vec![BROADCAST_TOPIC.to_vec(), node_topic(origin)], on_message, backend).await;
+        match listening.and(transport.announce().await) {
             Ok(()) => {}
             // Not fatal: an ACL may restrict topics, and a node without rooms or requests does not need these.
             Err(error) => tracing::warn!("this node cannot receive room packets or requests from other nodes: {error}"),
         }
-        (post, exchange)
+        (transport, exchange)
     }
 
     /// Tracks membership changes.
-    pub(super) async fn follow(post: Weak<Self>, mut members: RedisMembers) {
+    pub(super) async fn follow_members(transport: Weak<Self>, mut members: RedisMembers) {
         while let Some(event) = members.recv().await {
-            let (Some(post), Ok(node)) = (post.upgrade(), NodeId::new(&event.member.name)) else { continue };
-            let is_known = post.known.lock().peers.contains_key(&node);
+            let (Some(transport), Ok(node)) = (transport.upgrade(), NodeId::new(&event.member.name)) else { continue };
+            let is_known = transport.directory.lock().peers.contains_key(&node);
             // The node may already have a new lease.
             let has_lease = members.current().iter().any(|(member, _)| member.name == event.member.name);
             match event.state {
-                MemberState::Gone if !has_lease => post.lose(&node),
+                MemberState::Gone if !has_lease => transport.remove_peer(&node),
                 // The node may have been forgotten after a long silence, so exchange served names again.
-                MemberState::Up if !is_known && node != post.me => drop(post.announce().await),
+                MemberState::Up if !is_known && node != transport.me => drop(transport.announce().await),
                 _ => {}
             }
         }
     }
 
     /// Notifies the other nodes that this one is leaving.
-    pub(super) async fn say_goodbye(&self) {
-        let (heard, is_heard) = oneshot::channel();
-        self.send(ALL, Word::Leaves, &[], Some(heard));
+    pub(super) async fn announce_leave(&self) {
+        let (on_published, published) = oneshot::channel();
+        self.send(BROADCAST_TOPIC, MessageKind::Leave, &[], Some(on_published));
         // Nodes that miss the message find out through the lease.
-        let _ = timeout(self.backend.timeouts.command, is_heard).await;
+        let _ = timeout(self.backend.timeouts.command, published).await;
     }
 
     /// Broadcasts the names that this node serves. Returns when all nodes have replied, or after `subscribe_wait`.
     async fn announce(&self) -> Result<(), Error> {
         self.backend.check_open()?;
-        let (heard, is_heard) = oneshot::channel();
-        let (answer, mut answers) = mpsc::unbounded_channel();
+        let (on_published, published) = oneshot::channel();
+        let (reply_sender, mut replies) = mpsc::unbounded_channel();
         {
-            let mut known = self.known.lock();
-            known.last_round += 1;
-            let round = known.last_round;
-            known.rounds.retain(|_, waiting| !waiting.is_closed());
-            known.rounds.insert(round, answer);
-            self.send(ALL, Word::Serves { topics: known.here.clone(), round }, &[], Some(heard));
+            let mut directory = self.directory.lock();
+            directory.last_round += 1;
+            let round = directory.last_round;
+            directory.rounds.retain(|_, waiting| !waiting.is_closed());
+            directory.rounds.insert(round, reply_sender);
+            self.send(
+                BROADCAST_TOPIC,
+                MessageKind::Announce { topics: directory.local_topics.clone(), round },
+                &[],
+                Some(on_published),
+            );
         }
-        let answered = async {
+        let all_replied = async {
             // The subscriber count includes this node.
-            for _ in 1..is_heard.await.unwrap_or(1) {
-                answers.recv().await;
+            for _ in 1..published.await.unwrap_or(1) {
+                replies.recv().await;
             }
         };
-        if timeout(self.backend.limits.subscribe_wait, answered).await.is_err() {
+        if timeout(self.backend.limits.subscribe_wait, all_replied).await.is_err() {
             tracing::debug!("not every node confirmed in time that it knows which names this node serves");
         }
         Ok(())
     }
 
     /// Queues a message. Returns false if it was dropped.
-    fn send(&self, topic: &[u8], word: Word, value: &[&[u8]], heard: Option<oneshot::Sender<usize>>) -> bool {
-        let mut payload = envelope::seal(&Head { node: self.me.clone(), origin: self.origin, word });
-        for part in value {
+    fn send(
+        &self,
+        topic: &[u8],
+        kind: MessageKind,
+        parts: &[&[u8]],
+        on_published: Option<oneshot::Sender<usize>>,
+    ) -> bool {
+        let mut payload = envelope::encode(&MessageHeader { node: self.me.clone(), origin: self.origin, kind });
+        for part in parts {
             payload.extend_from_slice(part);
         }
         let bytes = payload.len();
         // An empty queue accepts a message of any length.
-        let waiting = self.outbox.bytes.fetch_add(bytes, Ordering::AcqRel);
-        if waiting > 0 && waiting + bytes > self.backend.limits.peer_queue_bytes {
+        let queued_bytes = self.outbox.bytes.fetch_add(bytes, Ordering::AcqRel);
+        if queued_bytes > 0 && queued_bytes + bytes > self.backend.limits.peer_queue_bytes {
             self.outbox.bytes.fetch_sub(bytes, Ordering::AcqRel);
             self.outbox.has_lost.store(true, Ordering::Release);
             return false;
         }
-        self.letters.send(Letter { topic: self.backend.key(topic), payload, heard }).is_ok()
+        self.queue.send(Outgoing { topic: self.backend.prefixed(topic), payload, on_published }).is_ok()
     }
 
     /// Handles a received message, or a gap if `message` is `None`.
-    fn hear(&self, message: Option<Bytes>) {
+    fn receive(&self, message: Option<Bytes>) {
         let exchange = self.exchange.get().and_then(Weak::upgrade);
         let (Some(exchange), Ok(())) = (exchange, self.backend.check_open()) else { return };
         let Some(message) = message else {
-            exchange.hear_gap();
-            return self.introduce_again(ALL);
+            exchange.notify_gap();
+            return self.reannounce(BROADCAST_TOPIC);
         };
-        let (Head { node, origin, word }, payload) = match envelope::open(&message) {
+        let (MessageHeader { node, origin, kind }, payload) = match envelope::decode(&message) {
             Ok(opened) => opened,
             Err(error) => return tracing::warn!("a message from another node was ignored: {error}"),
         };
         if origin == self.origin {
             return;
         }
-        match word {
-            Word::Message { topic } => {
-                exchange.hear(Arrival::Message { node, from: origin, topic: topic.into(), payload });
+        match kind {
+            MessageKind::Data { topic } => {
+                exchange.dispatch(DirectEvent::Message { node, from: origin, topic: topic.into(), payload });
             }
-            Word::Gap => {
-                exchange.hear_gap();
-                self.introduce_again(&topic_to(origin));
+            MessageKind::Gap => {
+                exchange.notify_gap();
+                self.reannounce(&node_topic(origin));
             }
-            Word::Serves { topics, round } => {
-                self.note(node, Peer { origin, topics });
+            MessageKind::Announce { topics, round } => {
+                self.update_peer(node, Peer { origin, topics });
                 if round > 0 {
-                    let known = self.known.lock();
-                    self.send(&topic_to(origin), Word::Answers { topics: known.here.clone(), round }, &[], None);
+                    let directory = self.directory.lock();
+                    self.send(
+                        &node_topic(origin),
+                        MessageKind::AnnounceReply { topics: directory.local_topics.clone(), round },
+                        &[],
+                        None,
+                    );
                 }
             }
-            Word::Answers { topics, round } => {
-                self.note(node, Peer { origin, topics });
-                if let Some(waiting) = self.known.lock().rounds.get(&round) {
+            MessageKind::AnnounceReply { topics, round } => {
+                self.update_peer(node, Peer { origin, topics });
+                if let Some(waiting) = self.directory.lock().rounds.get(&round) {
                     // The announcement may have timed out.
                     let _ = waiting.send(());
                 }
             }
-            Word::Leaves => self.lose(&node),
+            MessageKind::Leave => self.remove_peer(&node),
         }
     }
 
     /// Exchanges served names again after a gap, because either side's announcement may have been lost. Does not wait
     /// for the replies.
-    fn introduce_again(&self, topic: &[u8]) {
-        let known = self.known.lock();
-        self.send(topic, Word::Serves { topics: known.here.clone(), round: u64::MAX }, &[], None);
+    fn reannounce(&self, topic: &[u8]) {
+        let directory = self.directory.lock();
+        self.send(topic, MessageKind::Announce { topics: directory.local_topics.clone(), round: u64::MAX }, &[], None);
     }
 
     /// Records the topics that a node serves.
-    fn note(&self, node: NodeId, peer: Peer) {
+    fn update_peer(&self, node: NodeId, peer: Peer) {
         let origin = peer.origin;
-        let former = self.known.lock().peers.insert(node, peer);
-        if let Some(former) = former.filter(|former| former.origin != origin) {
-            self.tell_loss(former.origin);
+        let previous = self.directory.lock().peers.insert(node, peer);
+        if let Some(previous) = previous.filter(|previous| previous.origin != origin) {
+            self.report_loss(previous.origin);
         }
     }
 
-    fn lose(&self, node: &NodeId) {
-        let peer = self.known.lock().peers.remove(node);
+    fn remove_peer(&self, node: &NodeId) {
+        let peer = self.directory.lock().peers.remove(node);
         if let Some(peer) = peer {
-            self.tell_loss(peer.origin);
+            self.report_loss(peer.origin);
         }
     }
 
     /// Fails the requests in flight to this peer.
-    fn tell_loss(&self, peer: Origin) {
+    fn report_loss(&self, peer: Origin) {
         if let Some(exchange) = self.exchange.get().and_then(Weak::upgrade) {
-            exchange.hear(Arrival::Lost { peer, losses: Losses(1) });
+            exchange.dispatch(DirectEvent::Lost { peer, losses: LossCount(1) });
         }
     }
 }
 
-impl Carrier for Post {
+impl Transport for RedisTransport {
     fn serve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         async move {
             let topic = topic_of(name);
             self.backend.limits.check_topic_bytes(&topic)?;
-            self.known.lock().here.insert(topic);
+            self.directory.lock().local_topics.insert(topic);
             self.announce().await
         }
         .boxed()
     }
 
     fn end_serving(&self, name: &str) {
-        let mut known = self.known.lock();
-        if known.here.remove(&topic_of(name)) && self.backend.check_open().is_ok() {
-            self.send(ALL, Word::Serves { topics: known.here.clone(), round: 0 }, &[], None);
+        let mut directory = self.directory.lock();
+        if directory.local_topics.remove(&topic_of(name)) && self.backend.check_open().is_ok() {
+            self.send(
+                BROADCAST_TOPIC,
+                MessageKind::Announce { topics: directory.local_topics.clone(), round: 0 },
+                &[],
+                None,
+            );
         }
     }
 
     fn nodes(&self, topic: &[u8]) -> Vec<NodeId> {
-        let known = self.known.lock();
-        known.peers.iter().filter(|(_, peer)| peer.topics.contains(topic)).map(|(node, _)| node.clone()).collect()
+        let directory = self.directory.lock();
+        directory.peers.iter().filter(|(_, peer)| peer.topics.contains(topic)).map(|(node, _)| node.clone()).collect()
     }
 
-    fn ask(&self, to: &To, name: &str, topic: &[u8], payload: &[&[u8]]) -> Posted<'_> {
+    fn send_request(&self, to: &Recipients, name: &str, topic: &[u8], payload: &[&[u8]]) -> SendReport<'_> {
         if self.backend.check_open().is_err() {
-            return Posted { nodes: Vec::new(), sending: None };
+            return SendReport { nodes: Vec::new(), send_guard: None };
         }
-        let known = self.known.lock();
-        let message = || Word::Message { topic: topic.to_vec() };
-        let underway = |is_sent: bool, node: &NodeId, peer: &Peer| {
-            let underway = Underway { peer: peer.origin, since: Losses::default() };
-            is_sent.then_some(underway).ok_or_else(|| RequestError::Congested { node: node.clone() })
+        let directory = self.directory.lock();
+        let message = || MessageKind::Data { topic: topic.to_vec() };
+        let in_flight = |is_sent: bool, node: &NodeId, peer: &Peer| {
+            let in_flight = InFlight { peer: peer.origin, since: LossCount::default() };
+            is_sent.then_some(in_flight).ok_or_else(|| RequestError::Congested { node: node.clone() })
         };
         let nodes = match to {
-            To::All => {
-                let is_sent = self.send(ALL, message(), payload, None);
-                let serving = known.peers.iter().filter(|(_, peer)| peer.topics.contains(topic));
-                serving.map(|(node, peer)| (node.clone(), underway(is_sent, node, peer))).collect()
+            Recipients::All => {
+                let is_sent = self.send(BROADCAST_TOPIC, message(), payload, None);
+                let serving = directory.peers.iter().filter(|(_, peer)| peer.topics.contains(topic));
+                serving.map(|(node, peer)| (node.clone(), in_flight(is_sent, node, peer))).collect()
             }
-            To::Nodes(nodes) => {
-                let send = |node: &NodeId| match known.peers.get(node) {
+            Recipients::Nodes(nodes) => {
+                let send = |node: &NodeId| match directory.peers.get(node) {
                     None => Err(RequestError::UnknownNode { node: node.to_string() }),
                     Some(peer) if !peer.topics.contains(topic) => {
                         Err(RequestError::NotServed { node: node.clone(), name: name.to_owned() })
                     }
-                    Some(peer) => underway(self.send(&topic_to(peer.origin), message(), payload, None), node, peer),
+                    Some(peer) => in_flight(self.send(&node_topic(peer.origin), message(), payload, None), node, peer),
                 };
                 nodes.iter().map(|node| (node.clone(), send(node))).collect()
             }
         };
-        Posted { nodes, sending: None }
+        SendReport { nodes, send_guard: None }
     }
 
     fn reply(&self, peer: Origin, payload: &[&[u8]]) -> Result<(), TooLong> {
         if self.backend.check_open().is_ok()
-            && !self.send(&topic_to(peer), Word::Message { topic: REPLIES.to_vec() }, payload, None)
+            && !self.send(&node_topic(peer), MessageKind::Data { topic: REPLY_TOPIC.to_vec() }, payload, None)
         {
             tracing::warn!(%peer, "a reply was dropped: Redis cannot keep up with what this node sends \
                 (peer_queue_bytes)");
@@ -351,38 +373,43 @@ impl Carrier for Post {
 }
 
 /// The topic for messages to one node.
-fn topic_to(origin: Origin) -> Vec<u8> {
+fn node_topic(origin: Origin) -> Vec<u8> {
     format!("\0headcount:to:{:016x}", origin.0).into_bytes()
 }
 
 /// Publishes queued messages in order.
-async fn publish(link: Arc<Link>, mut queued: mpsc::UnboundedReceiver<Letter>, outbox: Arc<Outbox>, gap: Letter) {
-    let mut letters = Vec::new();
-    while queued.recv_many(&mut letters, AT_A_TIME).await > 0 {
+async fn run_publisher(
+    link: Arc<RedisLink>,
+    mut queued: mpsc::UnboundedReceiver<Outgoing>,
+    outbox: Arc<PublisherState>,
+    gap: Outgoing,
+) {
+    let mut batch = Vec::new();
+    while queued.recv_many(&mut batch, MAX_PUBLISH_BATCH).await > 0 {
         let mut commands = redis::pipe();
-        let tells_gap = outbox.has_lost.swap(false, Ordering::AcqRel);
-        for letter in tells_gap.then_some(&gap).into_iter().chain(&letters) {
-            commands.cmd("PUBLISH").arg(&letter.topic).arg(&letter.payload);
+        let sends_gap = outbox.has_lost.swap(false, Ordering::AcqRel);
+        for outgoing in sends_gap.then_some(&gap).into_iter().chain(&batch) {
+            commands.cmd("PUBLISH").arg(&outgoing.topic).arg(&outgoing.payload);
         }
-        let published = link.ask_all(&commands).await;
-        outbox.bytes.fetch_sub(letters.iter().map(|letter| letter.payload.len()).sum(), Ordering::AcqRel);
+        let published = link.query_pipeline(&commands).await;
+        outbox.bytes.fetch_sub(batch.iter().map(|outgoing| outgoing.payload.len()).sum(), Ordering::AcqRel);
         match published {
             Ok(counts) => {
-                for (letter, count) in letters.drain(..).zip(counts.into_iter().skip(usize::from(tells_gap))) {
-                    if let Some(heard) = letter.heard {
+                for (outgoing, count) in batch.drain(..).zip(counts.into_iter().skip(usize::from(sends_gap))) {
+                    if let Some(on_published) = outgoing.on_published {
                         // The sender may have stopped waiting.
-                        let _ = heard.send(reply::count(count).unwrap_or_default());
+                        let _ = on_published.send(reply::count(count).unwrap_or_default());
                     }
                 }
             }
             Err(fault) => {
                 tracing::warn!(
-                    messages = letters.len(),
+                    messages = batch.len(),
                     ?fault,
                     "messages to other nodes were lost; those nodes will be notified of a gap"
                 );
                 outbox.has_lost.store(true, Ordering::Release);
-                letters.clear();
+                batch.clear();
             }
         }
     }

@@ -15,52 +15,52 @@ use bytes::Bytes;
 use futures::channel::mpsc::UnboundedReceiver;
 use headcount_cluster::codec::CodecError;
 use headcount_cluster::{NodeId, Origin};
-use headcount_presence::pubsub::direct::Arrival;
+use headcount_presence::pubsub::direct::DirectEvent;
 use headcount_presence::{Error, Limits};
 use parking_lot::{Mutex, RwLock};
 use tokio::time::Instant;
 
-use super::envelope::{self, Answer, Outcome, Question, REPLIES, topic_of};
-use super::incoming::{Incoming, Owed};
-use super::pending::Open;
-use super::transport::{Carrier, To, TooLong};
+use super::envelope::{self, Outcome, REPLY_TOPIC, ReplyHeader, RequestHeader, topic_of};
+use super::incoming::{IncomingRequest, Responder};
+use super::pending::PendingRequests;
+use super::transport::{Recipients, TooLong, Transport};
 use super::{RequestError, ServeError};
 
 /// The maximum timeout. Longer ones are clamped so that a deadline cannot overflow the clock.
-const LONGEST_WAIT: Duration = Duration::from_hours(24 * 365);
+const MAX_TIMEOUT: Duration = Duration::from_hours(24 * 365);
 
 /// The callback that receives the requests for a name.
-pub(crate) type Receiver = Arc<dyn Fn(Heard) + Send + Sync>;
+pub(crate) type RequestReceiver = Arc<dyn Fn(ReceiverEvent) + Send + Sync>;
 
 /// An event passed to a receiver.
 #[derive(Debug)]
-pub(crate) enum Heard {
-    Request(Incoming),
+pub(crate) enum ReceiverEvent {
+    Request(IncomingRequest),
     /// An unknown number of requests from other nodes may have been lost at this point.
     Gap,
 }
 
 /// A node's request dispatcher.
-pub(crate) struct Exchange {
+pub(crate) struct Dispatcher {
     me: NodeId,
-    carrier: Arc<dyn Carrier>,
+    transport: Arc<dyn Transport>,
     limits: Limits,
-    open: Mutex<Open>,
+    pending: Mutex<PendingRequests>,
     /// The number of requests from other nodes that this node has not answered yet.
-    pub(super) owed: AtomicUsize,
+    pub(super) unanswered: AtomicUsize,
     /// The receivers, by topic.
-    served: RwLock<BTreeMap<Vec<u8>, Receiver>>,
+    served: RwLock<BTreeMap<Vec<u8>, RequestReceiver>>,
 }
 
-impl Exchange {
+impl Dispatcher {
     /// Creates the dispatcher of the node `me`.
-    pub(crate) fn new(me: NodeId, limits: Limits, carrier: Arc<dyn Carrier>) -> Arc<Self> {
+    pub(crate) fn new(me: NodeId, limits: Limits, transport: Arc<dyn Transport>) -> Arc<Self> {
         Arc::new(Self {
             me,
-            carrier,
+            transport,
             limits,
-            open: Mutex::default(),
-            owed: AtomicUsize::new(0),
+            pending: Mutex::default(),
+            unanswered: AtomicUsize::new(0),
             served: RwLock::default(),
         })
     }
@@ -74,66 +74,72 @@ impl Exchange {
     ///
     /// # Errors
     /// [`RequestError::TooManyOpen`], [`RequestError::Closed`]; nothing was sent.
-    pub(super) fn ask(
+    pub(super) fn send_request(
         self: &Arc<Self>,
-        to: To,
+        to: Recipients,
         name: &str,
         value: Bytes,
-        within: Duration,
-    ) -> Result<Asking, RequestError> {
-        let (topic, within) = (topic_of(name), within.min(LONGEST_WAIT));
-        let (to, asks_itself) = self.without_me(to, &topic);
-        let (number, replies) = self.open.lock().begin(name, self.limits.max_open_requests)?;
-        let question = Question { number, within_ms: within.as_micros().div_ceil(1000) as u64 };
-        let head = envelope::seal(&question);
+        timeout: Duration,
+    ) -> Result<RequestHandle, RequestError> {
+        let (topic, timeout) = (topic_of(name), timeout.min(MAX_TIMEOUT));
+        let (to, includes_self) = self.without_me(to, &topic);
+        let (number, replies) = self.pending.lock().register(name, self.limits.max_open_requests)?;
+        let header = RequestHeader { number, timeout_ms: timeout.as_micros().div_ceil(1000) as u64 };
+        let encoded = envelope::encode(&header);
         // Hold the lock until the target nodes are recorded, because a reply may arrive immediately.
-        let mut open = self.open.lock();
-        let posted = self.carrier.ask(&to, name, &topic, &[&head, &value]);
-        let here = asks_itself.then(|| (self.me.clone(), Ok(None)));
-        let mut asked: Vec<_> =
-            posted.nodes.into_iter().map(|(node, sent)| (node, sent.map(Some))).chain(here).collect();
-        asked.sort_by(|a, b| a.0.cmp(&b.0));
-        let nodes = asked.iter().map(|(node, _)| node.clone()).collect();
-        open.sent(number, asked);
-        drop(open);
-        drop(posted.sending);
-        if asks_itself {
-            self.receive(self.me.clone(), None, &topic, question, value);
+        let mut pending = self.pending.lock();
+        let report = self.transport.send_request(&to, name, &topic, &[&encoded, &value]);
+        let local = includes_self.then(|| (self.me.clone(), Ok(None)));
+        let mut targets: Vec<_> =
+            report.nodes.into_iter().map(|(node, sent)| (node, sent.map(Some))).chain(local).collect();
+        targets.sort_by(|a, b| a.0.cmp(&b.0));
+        let nodes = targets.iter().map(|(node, _)| node.clone()).collect();
+        pending.record_sent(number, targets);
+        drop(pending);
+        drop(report.send_guard);
+        if includes_self {
+            self.handle_request(self.me.clone(), None, &topic, header, value);
         }
-        Ok(Asking { exchange: Arc::clone(self), number, within, nodes, replies })
+        Ok(RequestHandle { dispatcher: Arc::clone(self), number, timeout, nodes, replies })
     }
 
     /// Sends a one-way message to other nodes, ordered with this node's requests. `value` is a list of parts to
     /// concatenate. The message is dropped for a node that has no link or is congested, and drops are counted.
-    pub(crate) fn tell(&self, to: &To, name: &str, value: &[&[u8]]) {
-        if matches!(to, To::Nodes(nodes) if nodes.is_empty()) {
+    pub(crate) fn send_one_way(&self, to: &Recipients, name: &str, value: &[&[u8]]) {
+        if matches!(to, Recipients::Nodes(nodes) if nodes.is_empty()) {
             return;
         }
-        let question = envelope::seal(&Question { number: 0, within_ms: LONGEST_WAIT.as_millis() as u64 });
-        let parts: Vec<&[u8]> = std::iter::once(&question[..]).chain(value.iter().copied()).collect();
+        let header = envelope::encode(&RequestHeader { number: 0, timeout_ms: MAX_TIMEOUT.as_millis() as u64 });
+        let parts: Vec<&[u8]> = std::iter::once(&header[..]).chain(value.iter().copied()).collect();
         let topic = topic_of(name);
-        self.carrier.ask(to, name, &topic, &parts);
+        self.transport.send_request(to, name, &topic, &parts);
     }
 
     /// Delivers a one-way message to the local receiver.
-    pub(crate) fn tell_itself(self: &Arc<Self>, name: &str, value: Bytes) {
-        self.receive(self.me.clone(), None, &topic_of(name), Question { number: 0, within_ms: u64::MAX }, value);
+    pub(crate) fn send_to_self(self: &Arc<Self>, name: &str, value: Bytes) {
+        self.handle_request(
+            self.me.clone(),
+            None,
+            &topic_of(name),
+            RequestHeader { number: 0, timeout_ms: u64::MAX },
+            value,
+        );
     }
 
     /// The other nodes that serve `name`, sorted.
-    pub(crate) fn others(&self, name: &str) -> Vec<NodeId> {
-        self.carrier.nodes(&topic_of(name))
+    pub(crate) fn other_nodes(&self, name: &str) -> Vec<NodeId> {
+        self.transport.nodes(&topic_of(name))
     }
 
     /// Removes this node from the targets and returns whether it was one of them.
-    fn without_me(&self, to: To, topic: &[u8]) -> (To, bool) {
+    fn without_me(&self, to: Recipients, topic: &[u8]) -> (Recipients, bool) {
         match to {
-            To::All => (To::All, self.served.read().contains_key(topic)),
-            To::Nodes(mut nodes) => {
+            Recipients::All => (Recipients::All, self.served.read().contains_key(topic)),
+            Recipients::Nodes(mut nodes) => {
                 nodes.sort();
                 nodes.dedup();
-                let me = nodes.binary_search(&self.me).map(|place| nodes.remove(place));
-                (To::Nodes(nodes), me.is_ok())
+                let me = nodes.binary_search(&self.me).map(|index| nodes.remove(index));
+                (Recipients::Nodes(nodes), me.is_ok())
             }
         }
     }
@@ -141,8 +147,8 @@ impl Exchange {
     /// All nodes that serve `name`, sorted.
     pub(super) fn nodes(&self, name: &str) -> Vec<NodeId> {
         let topic = topic_of(name);
-        let here = self.served.read().contains_key(&topic).then(|| self.me.clone());
-        let mut nodes: Vec<NodeId> = self.carrier.nodes(&topic).into_iter().chain(here).collect();
+        let local = self.served.read().contains_key(&topic).then(|| self.me.clone());
+        let mut nodes: Vec<NodeId> = self.transport.nodes(&topic).into_iter().chain(local).collect();
         nodes.sort();
         nodes
     }
@@ -151,48 +157,48 @@ impl Exchange {
     ///
     /// # Errors
     /// [`ServeError`]; the receiver is not registered.
-    pub(crate) async fn serve(self: &Arc<Self>, name: &str, receiver: Receiver) -> Result<Serving, ServeError> {
-        let serving = self.claim(name, receiver)?;
-        match self.carrier.serve(name).await {
+    pub(crate) async fn serve(self: &Arc<Self>, name: &str, receiver: RequestReceiver) -> Result<Serving, ServeError> {
+        let serving = self.register(name, receiver)?;
+        match self.transport.serve(name).await {
             Ok(()) => Ok(serving),
             Err(Error::TooLarge { limit, .. }) => {
-                let before = topic_of("").len();
-                Err(ServeError::NameTooLong { bytes: name.len(), limit: limit.saturating_sub(before) })
+                let prefix_len = topic_of("").len();
+                Err(ServeError::NameTooLong { bytes: name.len(), limit: limit.saturating_sub(prefix_len) })
             }
             Err(_) => Err(ServeError::Closed),
         }
     }
 
-    fn claim(self: &Arc<Self>, name: &str, receiver: Receiver) -> Result<Serving, ServeError> {
+    fn register(self: &Arc<Self>, name: &str, receiver: RequestReceiver) -> Result<Serving, ServeError> {
         let mut served = self.served.write();
         let topic = topic_of(name);
         if served.contains_key(&topic) {
             return Err(ServeError::AlreadyServed { name: name.to_owned() });
         }
         served.insert(topic, receiver);
-        Ok(Serving { exchange: Arc::clone(self), name: name.into() })
+        Ok(Serving { dispatcher: Arc::clone(self), name: name.into() })
     }
 
-    pub(super) fn end_serving(&self, name: &str) {
-        self.carrier.end_serving(name);
+    pub(super) fn unregister(&self, name: &str) {
+        self.transport.end_serving(name);
         let receiver = self.served.write().remove(&topic_of(name));
         // Drop outside the lock: a receiver may own handles whose destructors call back into the dispatcher.
         drop(receiver);
     }
 
     /// Dispatches a message or event from other nodes.
-    pub(crate) fn hear(self: &Arc<Self>, arrival: Arrival) {
-        match arrival {
-            Arrival::Lost { peer, losses } => self.open.lock().lose(peer, losses),
-            Arrival::Gap => self.hear_gap(),
-            Arrival::Message { node, from, topic, payload } => {
-                let understood = if topic == REPLIES {
-                    self.take_reply(&node, &payload)
+    pub(crate) fn dispatch(self: &Arc<Self>, event: DirectEvent) {
+        match event {
+            DirectEvent::Lost { peer, losses } => self.pending.lock().handle_peer_lost(peer, losses),
+            DirectEvent::Gap => self.notify_gap(),
+            DirectEvent::Message { node, from, topic, payload } => {
+                let handled = if topic == REPLY_TOPIC {
+                    self.handle_reply(&node, &payload)
                 } else {
-                    let opened = envelope::open(&payload);
-                    opened.map(|(question, value)| self.receive(node.clone(), Some(from), &topic, question, value))
+                    let opened = envelope::decode(&payload);
+                    opened.map(|(header, value)| self.handle_request(node.clone(), Some(from), &topic, header, value))
                 };
-                if let Err(error) = understood {
+                if let Err(error) = handled {
                     tracing::warn!(peer = %node, topic = %topic.escape_ascii(), "a request or reply from {node} was \
                         ignored: {error}");
                 }
@@ -201,27 +207,34 @@ impl Exchange {
     }
 
     /// Notifies every receiver that requests may have been lost.
-    pub(crate) fn hear_gap(&self) {
-        let receivers: Vec<Receiver> = self.served.read().values().cloned().collect();
+    pub(crate) fn notify_gap(&self) {
+        let receivers: Vec<RequestReceiver> = self.served.read().values().cloned().collect();
         for receiver in receivers {
-            receiver(Heard::Gap);
+            receiver(ReceiverEvent::Gap);
         }
     }
 
-    fn take_reply(&self, node: &NodeId, payload: &Bytes) -> Result<(), CodecError> {
-        let (Answer { number, outcome }, value) = envelope::open(payload)?;
-        self.open.lock().answer(number, node, outcome, value);
+    fn handle_reply(&self, node: &NodeId, payload: &Bytes) -> Result<(), CodecError> {
+        let (ReplyHeader { number, outcome }, value) = envelope::decode(payload)?;
+        self.pending.lock().handle_reply(number, node, outcome, value);
         Ok(())
     }
 
     /// Passes a request from `peer`, or from this node, to the receiver of its topic.
-    fn receive(self: &Arc<Self>, from: NodeId, peer: Option<Origin>, topic: &[u8], question: Question, value: Bytes) {
-        let deadline = Instant::now() + Duration::from_millis(question.within_ms).min(LONGEST_WAIT);
-        let owed = Owed::new(Arc::clone(self), peer, question.number);
+    fn handle_request(
+        self: &Arc<Self>,
+        from: NodeId,
+        peer: Option<Origin>,
+        topic: &[u8],
+        header: RequestHeader,
+        value: Bytes,
+    ) {
+        let deadline = Instant::now() + Duration::from_millis(header.timeout_ms).min(MAX_TIMEOUT);
+        let responder = Responder::new(Arc::clone(self), peer, header.number);
         let receiver = self.served.read().get(topic).cloned();
         match receiver {
-            Some(receiver) => receiver(Heard::Request(Incoming { from, deadline, value, owed })),
-            None => owed.refuse(Outcome::NotServed),
+            Some(receiver) => receiver(ReceiverEvent::Request(IncomingRequest { from, deadline, value, responder })),
+            None => responder.reject(Outcome::NotServed),
         }
     }
 
@@ -230,40 +243,40 @@ impl Exchange {
         match peer {
             _ if number == 0 => {}
             Some(peer) => {
-                let head = envelope::seal(&Answer { number, outcome });
-                if let Err(TooLong { limit }) = self.carrier.reply(peer, &[&head, &value]) {
+                let encoded = envelope::encode(&ReplyHeader { number, outcome });
+                if let Err(TooLong { limit }) = self.transport.reply(peer, &[&encoded, &value]) {
                     self.reply(Some(peer), number, Outcome::TooLarge { bytes: value.len(), limit }, Bytes::new());
                 }
             }
-            None => self.open.lock().answer(number, &self.me, outcome, value),
+            None => self.pending.lock().handle_reply(number, &self.me, outcome, value),
         }
     }
 
     /// Cancels a pending request and frees its slot.
-    pub(super) fn give_up(&self, number: u64) {
-        self.open.lock().give_up(number);
+    pub(super) fn cancel(&self, number: u64) {
+        self.pending.lock().cancel(number);
     }
 
     /// The number of this node's last request.
     pub(crate) fn last_request(&self) -> u64 {
-        self.open.lock().last
+        self.pending.lock().last_number
     }
 
     /// Whether this node's requests up to number `last` have finished and it has answered all other nodes' requests.
     pub(crate) fn has_finished(&self, last: u64) -> bool {
-        self.owed.load(Ordering::Acquire) == 0 && self.open.lock().oldest().is_none_or(|oldest| oldest > last)
+        self.unanswered.load(Ordering::Acquire) == 0 && self.pending.lock().oldest().is_none_or(|oldest| oldest > last)
     }
 
     /// Fails all pending requests and unregisters all receivers. Called when the node leaves or stops.
     pub(crate) fn close(&self) {
-        self.open.lock().close();
+        self.pending.lock().close();
         let served = std::mem::take(&mut *self.served.write());
         // Drop outside the lock, as in `unregister`.
         drop(served);
     }
 }
 
-impl fmt::Debug for Exchange {
+impl fmt::Debug for Dispatcher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Exchange").field("me", &self.me).finish_non_exhaustive()
     }
@@ -271,26 +284,26 @@ impl fmt::Debug for Exchange {
 
 /// Handle to a pending request. It counts towards `max_open_requests` until it is dropped or all results have arrived.
 #[derive(Debug)]
-pub(super) struct Asking {
-    pub(super) exchange: Arc<Exchange>,
+pub(super) struct RequestHandle {
+    pub(super) dispatcher: Arc<Dispatcher>,
     pub(super) number: u64,
-    pub(super) within: Duration,
+    pub(super) timeout: Duration,
     /// The target nodes, sorted by name.
     pub(super) nodes: Vec<NodeId>,
-    pub(super) replies: UnboundedReceiver<super::pending::Reply>,
+    pub(super) replies: UnboundedReceiver<super::pending::NodeReply>,
 }
 
-impl Asking {
+impl RequestHandle {
     /// Stops accepting replies. Those already received remain in the queue.
-    pub(super) fn give_up(&mut self) {
+    pub(super) fn cancel(&mut self) {
         self.replies.close();
-        self.exchange.give_up(self.number);
+        self.dispatcher.cancel(self.number);
     }
 }
 
-impl Drop for Asking {
+impl Drop for RequestHandle {
     fn drop(&mut self) {
-        self.give_up();
+        self.cancel();
     }
 }
 
@@ -298,13 +311,13 @@ impl Drop for Asking {
 #[must_use = "the name is served until this is dropped"]
 #[doc(alias = "HandlerGuard")]
 pub struct Serving {
-    pub(super) exchange: Arc<Exchange>,
+    pub(super) dispatcher: Arc<Dispatcher>,
     pub(super) name: Box<str>,
 }
 
 impl Drop for Serving {
     fn drop(&mut self) {
-        self.exchange.end_serving(&self.name);
+        self.dispatcher.unregister(&self.name);
     }
 }
 

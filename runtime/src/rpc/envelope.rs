@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use headcount_cluster::codec::{self, CodecError};
 use headcount_presence::pubsub::direct::DIRECT_PREFIX;
-pub(crate) use headcount_presence::pubsub::direct::REPLIES;
+pub(crate) use headcount_presence::pubsub::direct::REPLY_TOPIC;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -17,16 +17,16 @@ pub(crate) fn topic_of(name: &str) -> Vec<u8> {
 
 /// The header of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Question {
+pub(super) struct RequestHeader {
     /// The sender's request number, or zero for a one-way message.
     pub(super) number: u64,
     /// The timeout, in milliseconds.
-    pub(super) within_ms: u64,
+    pub(super) timeout_ms: u64,
 }
 
 /// The header of a reply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Answer {
+pub(super) struct ReplyHeader {
     /// The number of the request.
     pub(super) number: u64,
     pub(super) outcome: Outcome,
@@ -55,17 +55,17 @@ pub(super) enum Outcome {
 }
 
 /// Encodes a header.
-pub(crate) fn seal(head: &impl Serialize) -> Vec<u8> {
+pub(crate) fn encode(header: &impl Serialize) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(16);
-    codec::append(head, &mut bytes);
+    codec::append(header, &mut bytes);
     bytes
 }
 
 /// Splits a payload into its decoded header and the value.
-pub(crate) fn open<T: DeserializeOwned>(payload: &Bytes) -> Result<(T, Bytes), CodecError> {
+pub(crate) fn decode<T: DeserializeOwned>(payload: &Bytes) -> Result<(T, Bytes), CodecError> {
     let mut value = &payload[..];
-    let head = codec::take(&mut value)?;
-    Ok((head, payload.slice(payload.len() - value.len()..)))
+    let header = codec::decode_next(&mut value)?;
+    Ok((header, payload.slice(payload.len() - value.len()..)))
 }
 
 #[cfg(test)]
@@ -84,18 +84,18 @@ mod tests {
             (Outcome::Unencodable { reason: String::new() }, 6),
         ];
         for (outcome, number) in outcomes {
-            let answer = Answer { number: 7, outcome };
-            let mut payload = seal(&answer);
-            assert_eq!(payload[..2], [7, number], "{answer:?}");
+            let header = ReplyHeader { number: 7, outcome };
+            let mut payload = encode(&header);
+            assert_eq!(payload[..2], [7, number], "{header:?}");
             payload.extend(b"value");
-            assert_eq!(open(&payload.into()), Ok((answer, Bytes::from("value"))));
+            assert_eq!(decode(&payload.into()), Ok((header, Bytes::from("value"))));
         }
-        assert_eq!(seal(&Question { number: 7, within_ms: 250 }), [7, 250]);
+        assert_eq!(encode(&RequestHeader { number: 7, timeout_ms: 250 }), [7, 250]);
     }
 
     #[test]
     fn request_and_reply_topics_are_distinct_direct_topics() {
-        assert!(REPLIES.starts_with(DIRECT_PREFIX) && topic_of("reply").starts_with(DIRECT_PREFIX));
-        assert_ne!(topic_of("reply"), REPLIES);
+        assert!(REPLY_TOPIC.starts_with(DIRECT_PREFIX) && topic_of("reply").starts_with(DIRECT_PREFIX));
+        assert_ne!(topic_of("reply"), REPLY_TOPIC);
     }
 }

@@ -12,9 +12,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
 
 use super::Asked;
-use super::dispatcher::{Heard, Receiver};
+use super::dispatcher::{ReceiverEvent, RequestReceiver};
 use super::envelope::Outcome;
-use super::incoming::Incoming;
+use super::incoming::IncomingRequest;
 
 /// Returns a receiver that passes up to `limit` concurrent requests to `handler`. The handler returns an error for a
 /// value that it cannot decode.
@@ -24,48 +24,48 @@ use super::incoming::Incoming;
 pub(super) fn receiver<F>(
     limit: usize,
     handler: impl FnMut(Asked<Bytes>) -> Result<F, Outcome> + Send + 'static,
-) -> Receiver
+) -> RequestReceiver
 where
     F: Future<Output = Result<Bytes, Outcome>> + Send + 'static,
 {
-    let places = Arc::new(Semaphore::new(limit));
+    let permits = Arc::new(Semaphore::new(limit));
     let (queue, queued) = mpsc::unbounded_channel();
-    tokio::spawn(handle(queued, handler));
-    Arc::new(move |heard| {
+    tokio::spawn(run_handler(queued, handler));
+    Arc::new(move |event| {
         // Gaps can be ignored: the sender of a lost request times out.
-        let Heard::Request(incoming) = heard else { return };
-        match Arc::clone(&places).try_acquire_owned() {
+        let ReceiverEvent::Request(incoming) = event else { return };
+        match Arc::clone(&permits).try_acquire_owned() {
             // If the runtime has shut down, the request is dropped, which reports a failed handler.
-            Ok(place) => drop(queue.send((incoming, place))),
-            Err(_) => incoming.owed.refuse(Outcome::Busy { limit }),
+            Ok(permit) => drop(queue.send((incoming, permit))),
+            Err(_) => incoming.responder.reject(Outcome::Busy { limit }),
         }
     })
 }
 
-async fn handle<F>(
-    mut queued: mpsc::UnboundedReceiver<(Incoming, OwnedSemaphorePermit)>,
+async fn run_handler<F>(
+    mut queued: mpsc::UnboundedReceiver<(IncomingRequest, OwnedSemaphorePermit)>,
     mut handler: impl FnMut(Asked<Bytes>) -> Result<F, Outcome>,
 ) where
     F: Future<Output = Result<Bytes, Outcome>> + Send + 'static,
 {
-    while let Some((incoming, place)) = queued.recv().await {
-        let Incoming { from, deadline, value, owed } = incoming;
+    while let Some((incoming, permit)) = queued.recv().await {
+        let IncomingRequest { from, deadline, value, responder } = incoming;
         if Instant::now() >= deadline {
-            owed.forget();
+            responder.discard();
             continue;
         }
         match catch_unwind(AssertUnwindSafe(|| handler(Asked { value, from, deadline }))) {
             Ok(Ok(reply)) => drop(tokio::spawn(async move {
                 let reply = reply.await;
                 // Release the permit before replying, because the caller may send its next request immediately.
-                drop(place);
+                drop(permit);
                 match reply {
-                    Ok(value) => owed.give(value),
-                    Err(outcome) => owed.refuse(outcome),
+                    Ok(value) => responder.reply(value),
+                    Err(outcome) => responder.reject(outcome),
                 }
             })),
-            Ok(Err(outcome)) => owed.refuse(outcome),
-            Err(_panic) => drop(owed),
+            Ok(Err(outcome)) => responder.reject(outcome),
+            Err(_panic) => drop(responder),
         }
     }
 }

@@ -10,25 +10,25 @@ use bytes::Bytes;
 use headcount_cluster::{NodeId, Origin};
 use tokio::time::Instant;
 
-use super::dispatcher::Exchange;
+use super::dispatcher::Dispatcher;
 use super::envelope::Outcome;
 
 /// A request, or a one-way message.
 #[derive(Debug)]
-pub(crate) struct Incoming {
+pub(crate) struct IncomingRequest {
     /// The requesting node.
     pub(crate) from: NodeId,
     /// When the requesting node stops waiting.
     pub(crate) deadline: Instant,
     pub(crate) value: Bytes,
-    pub(crate) owed: Owed,
+    pub(crate) responder: Responder,
 }
 
 /// The responder through which a request is answered.
 #[derive(Debug)]
-pub(crate) struct Owed {
-    exchange: Arc<Exchange>,
-    /// The requesting peer, or `None` for this node.
+pub(crate) struct Responder {
+    dispatcher: Arc<Dispatcher>,
+    /// The requesting peer, or `Disconnected` for this node.
     peer: Option<Origin>,
     /// The request number. Zero if no reply is expected or it has been sent.
     number: u64,
@@ -36,46 +36,46 @@ pub(crate) struct Owed {
     is_awaited: bool,
 }
 
-impl Owed {
-    pub(super) fn new(exchange: Arc<Exchange>, peer: Option<Origin>, number: u64) -> Self {
+impl Responder {
+    pub(super) fn new(dispatcher: Arc<Dispatcher>, peer: Option<Origin>, number: u64) -> Self {
         let is_awaited = peer.is_some() && number != 0;
         if is_awaited {
-            exchange.owed.fetch_add(1, Ordering::Relaxed);
+            dispatcher.unanswered.fetch_add(1, Ordering::Relaxed);
         }
-        Self { exchange, peer, number, is_awaited }
+        Self { dispatcher, peer, number, is_awaited }
     }
 
     /// Sends the reply, or an error if it exceeds `max_message_bytes`.
-    pub(crate) fn give(self, value: Bytes) {
-        let (bytes, limit) = (value.len(), self.exchange.limits().max_message_bytes);
+    pub(crate) fn reply(self, value: Bytes) {
+        let (bytes, limit) = (value.len(), self.dispatcher.limits().max_message_bytes);
         if bytes > limit {
-            self.refuse(Outcome::TooLarge { bytes, limit });
+            self.reject(Outcome::TooLarge { bytes, limit });
         } else {
             self.send(Outcome::Value, value);
         }
     }
 
     /// Replies with an error.
-    pub(super) fn refuse(self, outcome: Outcome) {
+    pub(super) fn reject(self, outcome: Outcome) {
         self.send(outcome, Bytes::new());
     }
 
     /// Sends no reply, because the requesting node has stopped waiting.
-    pub(super) fn forget(mut self) {
+    pub(super) fn discard(mut self) {
         self.number = 0;
     }
 
     fn send(mut self, outcome: Outcome, value: Bytes) {
         let number = std::mem::take(&mut self.number);
-        self.exchange.reply(self.peer, number, outcome, value);
+        self.dispatcher.reply(self.peer, number, outcome, value);
     }
 }
 
-impl Drop for Owed {
+impl Drop for Responder {
     fn drop(&mut self) {
-        self.exchange.reply(self.peer, self.number, Outcome::HandlerFailed, Bytes::new());
+        self.dispatcher.reply(self.peer, self.number, Outcome::HandlerFailed, Bytes::new());
         if self.is_awaited {
-            self.exchange.owed.fetch_sub(1, Ordering::Release);
+            self.dispatcher.unanswered.fetch_sub(1, Ordering::Release);
         }
     }
 }

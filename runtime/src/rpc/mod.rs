@@ -38,17 +38,17 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-pub(crate) use self::cluster_transport::Links;
+pub(crate) use self::cluster_transport::ClusterTransport;
 pub use self::dispatcher::Serving;
-pub(crate) use self::dispatcher::{Exchange, Heard, Receiver};
+pub(crate) use self::dispatcher::{Dispatcher, ReceiverEvent, RequestReceiver};
 use self::envelope::Outcome;
 pub use self::error::{RequestError, ServeError};
-pub(crate) use self::incoming::{Incoming, Owed};
+pub(crate) use self::incoming::{IncomingRequest, Responder};
 pub use self::replies::Replies;
-use self::transport::To;
+use self::transport::Recipients;
 
 /// The default reply timeout. See [`Requests::timeout`].
-const WITHIN: Duration = Duration::from_secs(5);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A handle for sending and serving requests between nodes. Clones are cheap and can be used from any thread.
 ///
@@ -84,7 +84,7 @@ const WITHIN: Duration = Duration::from_secs(5);
 #[derive(Debug, Clone)]
 #[doc(alias = "rpc")]
 pub struct Requests {
-    exchange: Arc<Exchange>,
+    dispatcher: Arc<Dispatcher>,
     within: Duration,
 }
 
@@ -102,8 +102,8 @@ pub struct Asked<T> {
 }
 
 impl Requests {
-    pub(crate) fn new(exchange: &Arc<Exchange>) -> Self {
-        Self { exchange: Arc::clone(exchange), within: WITHIN }
+    pub(crate) fn new(dispatcher: &Arc<Dispatcher>) -> Self {
+        Self { dispatcher: Arc::clone(dispatcher), within: DEFAULT_TIMEOUT }
     }
 
     /// Returns a handle with a different reply timeout. The default is 5 seconds.
@@ -122,7 +122,7 @@ impl Requests {
 
     /// Returns the nodes that serve `name`, sorted by node name. This node is included if it serves `name`.
     pub fn nodes(&self, name: &str) -> Vec<NodeId> {
-        self.exchange.nodes(name)
+        self.dispatcher.nodes(name)
     }
 
     /// Registers a handler for `name` on this node until the [`Serving`] is dropped. Returns once all live nodes know
@@ -150,13 +150,13 @@ impl Requests {
         R: Serialize,
         F: Future<Output = R> + Send + 'static,
     {
-        let handler = move |asked: Asked<Bytes>| {
-            let Asked { value, from, deadline } = asked;
+        let handler = move |request: Asked<Bytes>| {
+            let Asked { value, from, deadline } = request;
             let value =
-                codec::decode_foreign(&value).map_err(|error| Outcome::NotUnderstood { reason: error.to_string() })?;
+                codec::decode_user(&value).map_err(|error| Outcome::NotUnderstood { reason: error.to_string() })?;
             let reply = handler(Asked { value, from, deadline });
             Ok(async move {
-                let encoded = codec::encode_foreign(&reply.await);
+                let encoded = codec::encode_user(&reply.await);
                 encoded.map(Bytes::from).map_err(|error| Outcome::Unencodable { reason: error.to_string() })
             })
         };
@@ -179,8 +179,8 @@ impl Requests {
         R: Into<Bytes>,
         F: Future<Output = R> + Send + 'static,
     {
-        let handler = move |asked| {
-            let reply = handler(asked);
+        let handler = move |request| {
+            let reply = handler(request);
             Ok(async move { Ok(reply.await.into()) })
         };
         self.serve_with(name, handler).await
@@ -194,8 +194,8 @@ impl Requests {
     where
         F: Future<Output = Result<Bytes, Outcome>> + Send + 'static,
     {
-        let limit = self.exchange.limits().max_handled_requests;
-        self.exchange.serve(name, handler::receiver(limit, handler)).await
+        let limit = self.dispatcher.limits().max_handled_requests;
+        self.dispatcher.serve(name, handler::receiver(limit, handler)).await
     }
 
     /// Sends a request to one node and waits for the reply. Dropping the future does not cancel the remote handler.
@@ -209,7 +209,7 @@ impl Requests {
         value: &(impl Serialize + ?Sized),
     ) -> Result<R, RequestError> {
         let replies = self.ask_node(node.as_ref(), name, encode(value)?, decode)?;
-        only(replies).await
+        single_reply(replies).await
     }
 
     /// Like [`ask`](Self::ask), with raw bytes.
@@ -222,8 +222,8 @@ impl Requests {
         name: &str,
         value: impl Into<Bytes>,
     ) -> Result<Bytes, RequestError> {
-        let replies = self.ask_node(node.as_ref(), name, value.into(), as_it_is)?;
-        only(replies).await
+        let replies = self.ask_node(node.as_ref(), name, value.into(), decode_raw)?;
+        single_reply(replies).await
     }
 
     /// Sends a request to every node that serves `name`, including this one. It is sent before this method returns.
@@ -235,7 +235,7 @@ impl Requests {
         name: &str,
         value: &(impl Serialize + ?Sized),
     ) -> Result<Replies<R>, RequestError> {
-        self.send(To::All, name, encode(value)?, decode)
+        self.send(Recipients::All, name, encode(value)?, decode)
     }
 
     /// Like [`ask_all`](Self::ask_all), with raw bytes.
@@ -243,7 +243,7 @@ impl Requests {
     /// # Errors
     /// [`RequestError`] if the request was not sent to any node.
     pub fn ask_all_bytes(&self, name: &str, value: impl Into<Bytes>) -> Result<Replies<Bytes>, RequestError> {
-        self.send(To::All, name, value.into(), as_it_is)
+        self.send(Recipients::All, name, value.into(), decode_raw)
     }
 
     /// Sends a request to the given nodes. A node that does not serve `name` yields an error. The request is sent
@@ -257,7 +257,7 @@ impl Requests {
         name: &str,
         value: &(impl Serialize + ?Sized),
     ) -> Result<Replies<R>, RequestError> {
-        self.send(To::Nodes(nodes.into_iter().collect()), name, encode(value)?, decode)
+        self.send(Recipients::Nodes(nodes.into_iter().collect()), name, encode(value)?, decode)
     }
 
     /// Like [`ask_each`](Self::ask_each), with raw bytes.
@@ -270,21 +270,26 @@ impl Requests {
         name: &str,
         value: impl Into<Bytes>,
     ) -> Result<Replies<Bytes>, RequestError> {
-        self.send(To::Nodes(nodes.into_iter().collect()), name, value.into(), as_it_is)
+        self.send(Recipients::Nodes(nodes.into_iter().collect()), name, value.into(), decode_raw)
     }
 
     /// Like [`ask_all_bytes`](Self::ask_all_bytes) or [`ask_each_bytes`](Self::ask_each_bytes), without the size check,
-    /// for a value that starts with an internal header. The caller must have [checked](Self::check) the user's payload.
-    pub(crate) fn ask_bytes_of(&self, to: To, name: &str, value: Bytes) -> Result<Replies<Bytes>, RequestError> {
-        Ok(Replies::new(self.exchange.ask(to, name, value, self.within)?, as_it_is))
+    /// for a value that starts with an internal header. The caller must have [checked](Self::check_size) the user's payload.
+    pub(crate) fn ask_unchecked(
+        &self,
+        to: Recipients,
+        name: &str,
+        value: Bytes,
+    ) -> Result<Replies<Bytes>, RequestError> {
+        Ok(Replies::new(self.dispatcher.send_request(to, name, value, self.within)?, decode_raw))
     }
 
     /// Checks a value against `max_message_bytes`.
     ///
     /// # Errors
     /// [`RequestError::TooLarge`].
-    pub(crate) fn check(&self, value: &[u8]) -> Result<(), RequestError> {
-        let (bytes, limit) = (value.len(), self.exchange.limits().max_message_bytes);
+    pub(crate) fn check_size(&self, value: &[u8]) -> Result<(), RequestError> {
+        let (bytes, limit) = (value.len(), self.dispatcher.limits().max_message_bytes);
         if bytes > limit { Err(RequestError::TooLarge { bytes, limit }) } else { Ok(()) }
     }
 
@@ -296,37 +301,37 @@ impl Requests {
         decode: fn(&Bytes) -> Result<R, CodecError>,
     ) -> Result<Replies<R>, RequestError> {
         let node = NodeId::new(node).map_err(|_| RequestError::UnknownNode { node: node.to_owned() })?;
-        self.send(To::Nodes(vec![node]), name, value, decode)
+        self.send(Recipients::Nodes(vec![node]), name, value, decode)
     }
 
     fn send<R>(
         &self,
-        to: To,
+        to: Recipients,
         name: &str,
         value: Bytes,
         decode: fn(&Bytes) -> Result<R, CodecError>,
     ) -> Result<Replies<R>, RequestError> {
-        self.check(&value)?;
-        Ok(Replies::new(self.exchange.ask(to, name, value, self.within)?, decode))
+        self.check_size(&value)?;
+        Ok(Replies::new(self.dispatcher.send_request(to, name, value, self.within)?, decode))
     }
 }
 
 /// Returns the result of a request to a single node.
-async fn only<R>(mut replies: Replies<R>) -> Result<R, RequestError> {
+async fn single_reply<R>(mut replies: Replies<R>) -> Result<R, RequestError> {
     let (_, reply) = replies.recv().await.expect("every queried node yields one result");
     reply
 }
 
 fn encode(value: &(impl Serialize + ?Sized)) -> Result<Bytes, RequestError> {
-    let encoded = codec::encode_foreign(value);
+    let encoded = codec::encode_user(value);
     encoded.map(Bytes::from).map_err(|error| RequestError::Unencodable { reason: error.to_string() })
 }
 
 fn decode<R: DeserializeOwned>(value: &Bytes) -> Result<R, CodecError> {
-    codec::decode_foreign(value)
+    codec::decode_user(value)
 }
 
 #[allow(clippy::unnecessary_wraps)] // must have the same signature as `decode`
-fn as_it_is(value: &Bytes) -> Result<Bytes, CodecError> {
+fn decode_raw(value: &Bytes) -> Result<Bytes, CodecError> {
     Ok(value.clone())
 }

@@ -8,58 +8,62 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures::channel::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use headcount_cluster::{NodeId, Origin};
-use headcount_presence::pubsub::direct::Losses;
+use headcount_presence::pubsub::direct::LossCount;
 
 use super::RequestError;
 use super::envelope::Outcome;
-use super::transport::Underway;
+use super::transport::InFlight;
 
 /// A node's reply or error.
-pub(super) type Reply = (NodeId, Result<Bytes, RequestError>);
+pub(super) type NodeReply = (NodeId, Result<Bytes, RequestError>);
 
 /// All open requests, by number.
 #[derive(Debug, Default)]
-pub(super) struct Open {
-    requests: BTreeMap<u64, Request>,
-    pub(super) last: u64,
+pub(super) struct PendingRequests {
+    requests: BTreeMap<u64, PendingRequest>,
+    pub(super) last_number: u64,
     closed: bool,
 }
 
 #[derive(Debug)]
-struct Request {
+struct PendingRequest {
     name: Box<str>,
-    /// The nodes that have not replied yet. The local node has no [`Underway`], because it cannot be lost.
-    awaited: Vec<(NodeId, Option<Underway>)>,
-    replies: UnboundedSender<Reply>,
+    /// The nodes that have not replied yet. The local node has no [`InFlight`], because it cannot be lost.
+    awaited: Vec<(NodeId, Option<InFlight>)>,
+    replies: UnboundedSender<NodeReply>,
 }
 
-impl Open {
+impl PendingRequests {
     /// Registers a request and returns its number and its reply queue.
     ///
     /// # Errors
     /// [`RequestError::Closed`], [`RequestError::TooManyOpen`].
-    pub(super) fn begin(&mut self, name: &str, limit: usize) -> Result<(u64, UnboundedReceiver<Reply>), RequestError> {
+    pub(super) fn register(
+        &mut self,
+        name: &str,
+        limit: usize,
+    ) -> Result<(u64, UnboundedReceiver<NodeReply>), RequestError> {
         if self.closed {
             return Err(RequestError::Closed);
         }
         if self.requests.len() >= limit {
             return Err(RequestError::TooManyOpen { limit });
         }
-        self.last += 1;
+        self.last_number += 1;
         let (replies, queue) = mpsc::unbounded();
-        self.requests.insert(self.last, Request { name: name.into(), awaited: Vec::new(), replies });
-        Ok((self.last, queue))
+        self.requests.insert(self.last_number, PendingRequest { name: name.into(), awaited: Vec::new(), replies });
+        Ok((self.last_number, queue))
     }
 
     /// Records the nodes that a request was sent to.
-    pub(super) fn sent(&mut self, number: u64, to: Vec<(NodeId, Result<Option<Underway>, RequestError>)>) {
+    pub(super) fn record_sent(&mut self, number: u64, to: Vec<(NodeId, Result<Option<InFlight>, RequestError>)>) {
         let Some(request) = self.requests.get_mut(&number) else { return };
         for (node, sent) in to {
             match sent {
                 // This node may have stopped since the request was registered.
-                Ok(_) if self.closed => tell(&request.replies, node.clone(), Err(RequestError::Lost { node })),
-                Ok(underway) => request.awaited.push((node, underway)),
-                Err(error) => tell(&request.replies, node, Err(error)),
+                Ok(_) if self.closed => push_result(&request.replies, node.clone(), Err(RequestError::Lost { node })),
+                Ok(in_flight) => request.awaited.push((node, in_flight)),
+                Err(error) => push_result(&request.replies, node, Err(error)),
             }
         }
         if request.awaited.is_empty() {
@@ -68,20 +72,22 @@ impl Open {
     }
 
     /// Records a node's reply. Late replies are ignored.
-    pub(super) fn answer(&mut self, number: u64, node: &NodeId, outcome: Outcome, value: Bytes) {
+    pub(super) fn handle_reply(&mut self, number: u64, node: &NodeId, outcome: Outcome, value: Bytes) {
         let Some(request) = self.requests.get_mut(&number) else { return };
-        let Some(place) = request.awaited.iter().position(|(awaited, _)| awaited == node) else { return };
-        let (node, _) = request.awaited.swap_remove(place);
-        let result = understand(outcome, value, &node, &request.name);
-        tell(&request.replies, node, result);
+        let Some(index) = request.awaited.iter().position(|(awaited, _)| awaited == node) else { return };
+        let (node, _) = request.awaited.swap_remove(index);
+        let result = outcome_to_result(outcome, value, &node, &request.name);
+        push_result(&request.replies, node, result);
         if request.awaited.is_empty() {
             self.requests.remove(&number);
         }
     }
 
     /// Fails the requests that were sent to a peer before it was lost.
-    pub(super) fn lose(&mut self, peer: Origin, losses: Losses) {
-        self.fail(|underway| underway.is_some_and(|underway| underway.peer == peer && underway.since < losses));
+    pub(super) fn handle_peer_lost(&mut self, peer: Origin, losses: LossCount) {
+        self.fail_matching(|in_flight| {
+            in_flight.is_some_and(|in_flight| in_flight.peer == peer && in_flight.since < losses)
+        });
     }
 
     /// The number of the oldest pending request.
@@ -90,34 +96,34 @@ impl Open {
     }
 
     /// Cancels a request. Further replies to it are ignored.
-    pub(super) fn give_up(&mut self, number: u64) {
+    pub(super) fn cancel(&mut self, number: u64) {
         self.requests.remove(&number);
     }
 
     /// Fails all pending requests and rejects new ones.
     pub(super) fn close(&mut self) {
         self.closed = true;
-        self.fail(|_| true);
+        self.fail_matching(|_| true);
     }
 
-    fn fail(&mut self, is_lost: impl Fn(Option<Underway>) -> bool) {
+    fn fail_matching(&mut self, is_lost: impl Fn(Option<InFlight>) -> bool) {
         self.requests.retain(|_, request| {
             // Keep a request that is registered but not yet sent.
-            let has_begun = request.awaited.is_empty();
-            for (node, _) in request.awaited.extract_if(.., |(_, underway)| is_lost(*underway)) {
-                tell(&request.replies, node.clone(), Err(RequestError::Lost { node }));
+            let is_unsent = request.awaited.is_empty();
+            for (node, _) in request.awaited.extract_if(.., |(_, in_flight)| is_lost(*in_flight)) {
+                push_result(&request.replies, node.clone(), Err(RequestError::Lost { node }));
             }
-            has_begun || !request.awaited.is_empty()
+            is_unsent || !request.awaited.is_empty()
         });
     }
 }
 
 /// Queues a result. The request may just have been dropped, which is not an error.
-fn tell(replies: &UnboundedSender<Reply>, node: NodeId, result: Result<Bytes, RequestError>) {
+fn push_result(replies: &UnboundedSender<NodeReply>, node: NodeId, result: Result<Bytes, RequestError>) {
     let _ = replies.unbounded_send((node, result));
 }
 
-fn understand(outcome: Outcome, value: Bytes, node: &NodeId, name: &str) -> Result<Bytes, RequestError> {
+fn outcome_to_result(outcome: Outcome, value: Bytes, node: &NodeId, name: &str) -> Result<Bytes, RequestError> {
     let (node, name) = (node.clone(), || name.to_owned());
     Err(match outcome {
         Outcome::Value => return Ok(value),
@@ -140,64 +146,67 @@ mod tests {
         NodeId::new(name).unwrap()
     }
 
-    fn underway(peer: u64, since: u64) -> Underway {
-        Underway { peer: Origin(peer), since: Losses(since) }
+    fn in_flight(peer: u64, since: u64) -> InFlight {
+        InFlight { peer: Origin(peer), since: LossCount(since) }
     }
 
     /// Describes the results so far. The last is `end` if the queue is closed.
-    fn results(queue: &mut UnboundedReceiver<Reply>) -> Vec<String> {
+    fn results(queue: &mut UnboundedReceiver<NodeReply>) -> Vec<String> {
         let mut results = Vec::new();
         while let Some(next) = queue.next().now_or_never() {
             let Some((node, result)) = next else {
                 results.push("end".to_owned());
                 break;
             };
-            let told = match result {
+            let text = match result {
                 Ok(value) => value.escape_ascii().to_string(),
                 Err(RequestError::Lost { .. }) => "lost".to_owned(),
                 Err(error) => error.to_string(),
             };
-            results.push(format!("{node}: {told}"));
+            results.push(format!("{node}: {text}"));
         }
         results
     }
 
     #[test]
     fn each_node_has_one_result_and_the_last_ends_the_queue() {
-        let mut open = Open::default();
-        let (number, mut queue) = open.begin("name", 1).unwrap();
-        assert_eq!(open.begin("name", 1).unwrap_err(), RequestError::TooManyOpen { limit: 1 });
+        let mut pending = PendingRequests::default();
+        let (number, mut queue) = pending.register("name", 1).unwrap();
+        assert_eq!(pending.register("name", 1).unwrap_err(), RequestError::TooManyOpen { limit: 1 });
         let unreachable = Err(RequestError::Unreachable { node: node("c") });
-        open.sent(number, vec![(node("a"), Ok(None)), (node("b"), Ok(Some(underway(2, 0)))), (node("c"), unreachable)]);
-        open.answer(number + 1, &node("a"), Outcome::Value, "of another request".into());
-        open.answer(number, &node("d"), Outcome::Value, "not asked".into());
-        open.answer(number, &node("b"), Outcome::Value, "2".into());
-        open.answer(number, &node("b"), Outcome::Value, "twice".into());
-        open.answer(number, &node("a"), Outcome::NotServed, Bytes::new());
-        open.answer(number, &node("a"), Outcome::Value, "late".into());
-        let told = results(&mut queue);
-        assert!(told[0].starts_with("c: there is no link"), "{told:?}");
-        assert_eq!(told[1..], ["b: 2", "a: a does not serve \"name\"", "end"]);
-        assert!(open.begin("name", 1).is_ok(), "the finished request has freed its slot");
+        pending.record_sent(
+            number,
+            vec![(node("a"), Ok(None)), (node("b"), Ok(Some(in_flight(2, 0)))), (node("c"), unreachable)],
+        );
+        pending.handle_reply(number + 1, &node("a"), Outcome::Value, "of another request".into());
+        pending.handle_reply(number, &node("d"), Outcome::Value, "not asked".into());
+        pending.handle_reply(number, &node("b"), Outcome::Value, "2".into());
+        pending.handle_reply(number, &node("b"), Outcome::Value, "twice".into());
+        pending.handle_reply(number, &node("a"), Outcome::NotServed, Bytes::new());
+        pending.handle_reply(number, &node("a"), Outcome::Value, "late".into());
+        let actual = results(&mut queue);
+        assert!(actual[0].starts_with("c: there is no link"), "{actual:?}");
+        assert_eq!(actual[1..], ["b: 2", "a: a does not serve \"name\"", "end"]);
+        assert!(pending.register("name", 1).is_ok(), "the finished request has freed its slot");
     }
 
     #[test]
     fn losing_a_peer_fails_only_the_requests_sent_to_it_before_the_loss() {
-        let mut open = Open::default();
+        let mut pending = PendingRequests::default();
         let mut queues = Vec::new();
-        for sent in [Some(underway(1, 0)), Some(underway(1, 1)), Some(underway(2, 0)), None] {
-            let (number, queue) = open.begin("name", 10).unwrap();
-            open.sent(number, vec![(node("n"), Ok(sent))]);
+        for sent in [Some(in_flight(1, 0)), Some(in_flight(1, 1)), Some(in_flight(2, 0)), None] {
+            let (number, queue) = pending.register("name", 10).unwrap();
+            pending.record_sent(number, vec![(node("n"), Ok(sent))]);
             queues.push(queue);
         }
-        let (number, mut begun) = open.begin("name", 10).unwrap();
-        open.lose(Origin(1), Losses(1));
-        let told: Vec<Vec<String>> = queues.iter_mut().map(results).collect();
-        assert_eq!(told, [vec!["n: lost", "end"], vec![], vec![], vec![]]);
-        open.close();
+        let (number, mut unsent) = pending.register("name", 10).unwrap();
+        pending.handle_peer_lost(Origin(1), LossCount(1));
+        let actual: Vec<Vec<String>> = queues.iter_mut().map(results).collect();
+        assert_eq!(actual, [vec!["n: lost", "end"], vec![], vec![], vec![]]);
+        pending.close();
         assert_eq!(queues[1..].iter_mut().map(results).collect::<Vec<_>>(), vec![vec!["n: lost", "end"]; 3]);
-        open.sent(number, vec![(node("n"), Ok(Some(underway(1, 1))))]);
-        assert_eq!(results(&mut begun), ["n: lost", "end"]);
-        assert_eq!(open.begin("name", 10).unwrap_err(), RequestError::Closed);
+        pending.record_sent(number, vec![(node("n"), Ok(Some(in_flight(1, 1))))]);
+        assert_eq!(results(&mut unsent), ["n: lost", "end"]);
+        assert_eq!(pending.register("name", 10).unwrap_err(), RequestError::Closed);
     }
 }

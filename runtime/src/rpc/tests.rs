@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::transport::To;
-use super::{Heard, Incoming};
+use super::transport::Recipients;
+use super::{IncomingRequest, ReceiverEvent};
 use crate::Node;
 
 const DEADLINE: Duration = Duration::from_mins(1);
@@ -18,26 +18,26 @@ async fn one_way_messages_and_requests_arrive_in_the_order_sent() {
     let b = Node::builder("b").listen("127.0.0.1:0").seeds([a.me().addr.to_string()]).start().await.unwrap();
     b.ready().await.unwrap();
     let log: Arc<Mutex<Vec<Bytes>>> = Arc::default();
-    let place = Arc::clone(&log);
-    let receiver = Arc::new(move |heard| {
-        let Heard::Request(Incoming { value, owed, .. }) = heard else { panic!("unexpected gap") };
-        place.lock().push(value.clone());
-        owed.give(value);
+    let receiver_log = Arc::clone(&log);
+    let receiver = Arc::new(move |event| {
+        let ReceiverEvent::Request(IncomingRequest { value, responder, .. }) = event else { panic!("unexpected gap") };
+        receiver_log.lock().push(value.clone());
+        responder.reply(value);
     });
-    let _serving = b.requests().exchange.serve("log", receiver).await.unwrap();
+    let _serving = b.requests().dispatcher.serve("log", receiver).await.unwrap();
     let requests = a.requests().timeout(DEADLINE);
-    let others = requests.exchange.others("log");
+    let others = requests.dispatcher.other_nodes("log");
     assert_eq!(others, [b.me().node]);
-    let mut open = Vec::new();
+    let mut pending = Vec::new();
     for n in 0..1_000_u32 {
         let value = n.to_be_bytes();
         if n % 3 == 0 {
-            open.push(requests.ask_all_bytes("log", Bytes::copy_from_slice(&value)).unwrap());
+            pending.push(requests.ask_all_bytes("log", Bytes::copy_from_slice(&value)).unwrap());
         } else {
-            requests.exchange.tell(&To::All, "log", &[&value[..1], &value[1..]]);
+            requests.dispatcher.send_one_way(&Recipients::All, "log", &[&value[..1], &value[1..]]);
         }
     }
-    for (n, mut replies) in (0..).step_by(3).zip(open) {
+    for (n, mut replies) in (0..).step_by(3).zip(pending) {
         let (_, reply) = replies.recv().await.unwrap();
         assert_eq!(reply.unwrap(), u32::to_be_bytes(n)[..]);
     }

@@ -1,20 +1,20 @@
 //! Request transport: finds the nodes that serve a name and sends messages to them.
 //!
 //! A cluster uses its links, and the Redis backend uses pub/sub channels. Incoming messages are passed to
-//! [`Exchange::hear`](super::dispatcher::Exchange::hear). Messages to one node arrive in the order in which they were
+//! [`Dispatcher::dispatch`](super::dispatcher::Dispatcher::dispatch). Messages to one node arrive in the order in which they were
 //! sent.
 
 use futures::future::BoxFuture;
 use headcount_cluster::{NodeId, Origin};
 use headcount_presence::Error;
-use headcount_presence::handle::Sending;
-use headcount_presence::pubsub::direct::Losses;
+use headcount_presence::handle::SendGuard;
+use headcount_presence::pubsub::direct::LossCount;
 
 use super::RequestError;
 
 /// Which nodes a request goes to.
 #[derive(Debug)]
-pub(crate) enum To {
+pub(crate) enum Recipients {
     /// All nodes that serve the name.
     All,
     /// These nodes, whether or not they serve the name.
@@ -23,9 +23,9 @@ pub(crate) enum To {
 
 /// Identifies a request in flight to a peer. The request fails if the peer is lost after it was sent.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Underway {
+pub(crate) struct InFlight {
     pub(crate) peer: Origin,
-    pub(crate) since: Losses,
+    pub(crate) since: LossCount,
 }
 
 /// The message is too long for a peer older than 0.1.2.
@@ -36,7 +36,7 @@ pub(crate) struct TooLong {
 }
 
 /// The transport to other nodes.
-pub(crate) trait Carrier: Send + Sync {
+pub(crate) trait Transport: Send + Sync {
     /// Announces that this node serves a name. Returns when all live nodes know it, or after `subscribe_wait`.
     fn serve<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), Error>>;
 
@@ -48,7 +48,7 @@ pub(crate) trait Carrier: Send + Sync {
 
     /// Sends a request, given in parts, to other nodes. Returns for each node either the token for detecting its loss
     /// or the reason why the request was not sent.
-    fn ask(&self, to: &To, name: &str, topic: &[u8], payload: &[&[u8]]) -> Posted<'_>;
+    fn send_request(&self, to: &Recipients, name: &str, topic: &[u8], payload: &[&[u8]]) -> SendReport<'_>;
 
     /// Sends a reply. An unreachable peer is not an error: it detects the loss itself and stops waiting.
     ///
@@ -58,8 +58,8 @@ pub(crate) trait Carrier: Send + Sync {
 }
 
 /// The result of sending a request, for each node.
-pub(crate) struct Posted<'a> {
-    pub(crate) nodes: Vec<(NodeId, Result<Underway, RequestError>)>,
+pub(crate) struct SendReport<'a> {
+    pub(crate) nodes: Vec<(NodeId, Result<InFlight, RequestError>)>,
     /// Dropping it may write to a socket.
-    pub(crate) sending: Option<Sending<'a>>,
+    pub(crate) send_guard: Option<SendGuard<'a>>,
 }

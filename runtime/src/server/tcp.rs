@@ -9,7 +9,7 @@ use tokio::net::{TcpListener, TcpSocket};
 const BACKLOG: u32 = 4096;
 
 /// Listens on the first free address. If none is free, returns the error for the last one.
-pub(crate) fn listen_at_first(addrs: &[SocketAddr]) -> io::Result<TcpListener> {
+pub(crate) fn bind_first_free(addrs: &[SocketAddr]) -> io::Result<TcpListener> {
     let (last, others) = addrs.split_last().ok_or(io::ErrorKind::AddrNotAvailable)?;
     others.iter().find_map(|addr| listen(*addr).ok()).map_or_else(|| listen(*last), Ok)
 }

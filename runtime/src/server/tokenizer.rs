@@ -9,71 +9,71 @@ use bytes::Bytes;
 /// A quote is not closed, or a closing quote is not followed by whitespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("ERR unbalanced quotes in the line")]
-pub struct Unbalanced;
+pub struct UnbalancedQuotes;
 
 /// Splits a line into arguments. A blank line has none.
 ///
 /// # Errors
-/// [`Unbalanced`].
-pub fn split(line: &[u8]) -> Result<Vec<Bytes>, Unbalanced> {
-    let mut words = Vec::new();
+/// [`UnbalancedQuotes`].
+pub fn split(line: &[u8]) -> Result<Vec<Bytes>, UnbalancedQuotes> {
+    let mut args = Vec::new();
     let mut rest = line.trim_ascii_start();
     while !rest.is_empty() {
-        let (word, after) = word(rest)?;
-        words.push(word.into());
+        let (arg, after) = split_first_arg(rest)?;
+        args.push(arg.into());
         rest = after.trim_ascii_start();
     }
-    Ok(words)
+    Ok(args)
 }
 
 /// Splits off the first argument of input that has no leading whitespace. Returns it and the remaining input.
-fn word(mut rest: &[u8]) -> Result<(Vec<u8>, &[u8]), Unbalanced> {
-    let mut word = Vec::new();
+fn split_first_arg(mut rest: &[u8]) -> Result<(Vec<u8>, &[u8]), UnbalancedQuotes> {
+    let mut arg = Vec::new();
     while let Some((&byte, after)) = rest.split_first() {
         match byte {
-            b'"' => return closed(double_quoted(after, word)?),
-            b'\'' => return closed(single_quoted(after, word)?),
+            b'"' => return check_separator(double_quoted(after, arg)?),
+            b'\'' => return check_separator(single_quoted(after, arg)?),
             _ if byte.is_ascii_whitespace() => break,
-            _ => word.push(byte),
+            _ => arg.push(byte),
         }
         rest = after;
     }
-    Ok((word, rest))
+    Ok((arg, rest))
 }
 
 /// Checks that a quoted argument is followed by whitespace or the end of the line.
-fn closed((word, rest): (Vec<u8>, &[u8])) -> Result<(Vec<u8>, &[u8]), Unbalanced> {
+fn check_separator((arg, rest): (Vec<u8>, &[u8])) -> Result<(Vec<u8>, &[u8]), UnbalancedQuotes> {
     match rest.first() {
-        Some(byte) if !byte.is_ascii_whitespace() => Err(Unbalanced),
-        Some(_) | None => Ok((word, rest)),
+        Some(byte) if !byte.is_ascii_whitespace() => Err(UnbalancedQuotes),
+        Some(_) | None => Ok((arg, rest)),
     }
 }
 
-fn double_quoted(mut rest: &[u8], mut word: Vec<u8>) -> Result<(Vec<u8>, &[u8]), Unbalanced> {
+fn double_quoted(mut rest: &[u8], mut arg: Vec<u8>) -> Result<(Vec<u8>, &[u8]), UnbalancedQuotes> {
     loop {
         let (byte, after) = match rest {
-            [] => return Err(Unbalanced),
-            [b'"', after @ ..] => return Ok((word, after)),
+            [] => return Err(UnbalancedQuotes),
+            [b'"', after @ ..] => return Ok((arg, after)),
             [b'\\', b'x', high, low, after @ ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => {
-                (digit(*high) << 4 | digit(*low), after)
+                (hex_value(*high) << 4 | hex_value(*low), after)
             }
             [b'\\', escaped, after @ ..] => (unescape(*escaped), after),
             [byte, after @ ..] => (*byte, after),
         };
-        word.push(byte);
+        arg.push(byte);
         rest = after;
     }
 }
 
-fn single_quoted(mut rest: &[u8], mut word: Vec<u8>) -> Result<(Vec<u8>, &[u8]), Unbalanced> {
+fn single_quoted(mut rest: &[u8], mut arg: Vec<u8>) -> Result<(Vec<u8>, &[u8]), UnbalancedQuotes> {
     loop {
         let (byte, after) = match rest {
-            [] => return Err(Unbalanced),
-            [b'\'', after @ ..] => return Ok((word, after)),
+            [] => return Err(UnbalancedQuotes),
+            [b'\'', after @ ..] => return Ok((arg, after)),
             [b'\\', b'\'', after @ ..] => (b'\'', after),
             [byte, after @ ..] => (*byte, after),
         };
-        word.push(byte);
+        arg.push(byte);
         rest = after;
     }
 }
@@ -90,7 +90,7 @@ fn unescape(escaped: u8) -> u8 {
 }
 
 /// The value of a hexadecimal digit.
-fn digit(byte: u8) -> u8 {
+fn hex_value(byte: u8) -> u8 {
     match byte {
         b'0'..=b'9' => byte - b'0',
         b'a'..=b'f' => byte - b'a' + 10,
@@ -126,8 +126,8 @@ mod tests {
             ("grüß dich".as_bytes(), &["grüß".as_bytes(), b"dich"]),
         ];
         for (line, expected) in table {
-            let words = split(line).unwrap_or_else(|_| panic!("{}", line.escape_ascii()));
-            assert_eq!(words, expected, "{}", line.escape_ascii());
+            let args = split(line).unwrap_or_else(|_| panic!("{}", line.escape_ascii()));
+            assert_eq!(args, expected, "{}", line.escape_ascii());
         }
     }
 
@@ -136,7 +136,7 @@ mod tests {
         for line in
             [&br#""open"#[..], b"'open", br#""a"b"#, b"'a'b", br#""a""b""#, br#""ends with \""#, br#""\"#, br"'\'"]
         {
-            assert_eq!(split(line), Err(Unbalanced), "{}", line.escape_ascii());
+            assert_eq!(split(line), Err(UnbalancedQuotes), "{}", line.escape_ascii());
         }
     }
 }

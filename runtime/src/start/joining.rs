@@ -11,10 +11,10 @@ use tokio::sync::mpsc;
 
 use crate::config::Config;
 use crate::node::NodeError;
-use crate::persistence::{self, DataFile, Folder, SystemFolder};
+use crate::persistence::{self, DataFile, DiskStorage, FileStorage};
 
 /// Validated settings.
-pub(super) struct Joining {
+pub(super) struct JoinConfig {
     pub(super) cluster: ClusterConfig,
     limits: Limits,
     data_dir: Option<PathBuf>,
@@ -28,7 +28,7 @@ pub(super) struct Joined {
     pub(super) detection_time: Duration,
 }
 
-impl Joining {
+impl JoinConfig {
     pub(super) fn new(config: &Config) -> Result<Self, NodeError> {
         config.check_in_cluster()?;
         Ok(Self {
@@ -39,23 +39,23 @@ impl Joining {
     }
 
     /// Joins the cluster. A `simulated` folder replaces the directory in `data_dir`.
-    pub(super) async fn join(self, world: World, simulated: Option<Box<dyn Folder>>) -> Result<Joined, NodeError> {
+    pub(super) async fn join(self, world: World, simulated: Option<Box<dyn DiskStorage>>) -> Result<Joined, NodeError> {
         let (seed, now, detection_time) = (world.rng_seed, world.clock.now(), self.cluster.detection_time());
         // Prefer the port with the newest data file: overlapping restarts leave it under a later port of the range.
         let name = self.cluster.node.clone();
-        let written_at = |port| SystemFolder::written_at(self.data_dir.as_deref()?, &format!("{name}:{port}"));
-        let bound = Cluster::bind(self.cluster, world, |port| Reverse(written_at(port))).await?;
+        let modified_at = |port| FileStorage::modified_at(self.data_dir.as_deref()?, &format!("{name}:{port}"));
+        let bound = Cluster::bind(self.cluster, world, |port| Reverse(modified_at(port))).await?;
         let Some(data_dir) = self.data_dir else {
             let (cluster, events) = Cluster::join(bound).await?;
             let state = State::clustered(&cluster.me(), self.limits, cluster.clock().now(), seed);
             return Ok(Joined { cluster, events, state, file: None, detection_time });
         };
-        let folder = match simulated {
-            Some(folder) => folder,
-            None => Box::new(SystemFolder::claim(&data_dir, &bound.config.node).await?),
+        let storage = match simulated {
+            Some(storage) => storage,
+            None => Box::new(FileStorage::open(&data_dir, &bound.config.node).await?),
         };
         let mut restore = Restore::new(bound.config.node.clone(), self.limits, now, seed);
-        let file = persistence::read(folder, &bound.config, &mut restore).await?;
+        let file = persistence::read(storage, &bound.config, &mut restore).await?;
         let (cluster, events) = Cluster::join(bound).await?;
         Ok(Joined { state: restore.finish(&cluster.me()), cluster, events, file: Some(file), detection_time })
     }

@@ -31,7 +31,7 @@ impl Keepalive {
         let (running, stopped) = mpsc::channel();
         std::thread::Builder::new().name("headcount-keepalive".to_owned()).spawn(move || {
             while stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
-                shared.lines().iter().for_each(|line| line.keep_alive(&overdue));
+                shared.direct_writers().iter().for_each(|line| line.keep_alive(&overdue));
             }
         })?;
         Ok(Self { _running: running })

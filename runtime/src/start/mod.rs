@@ -4,12 +4,12 @@
 //!
 //! - `joining`: binding the port, loading the data file and contacting the seeds
 //! - `runner`: the thread's main loop
-//! - `outside`: the key file, HTTP and the Redis protocol, which a simulated node does not have
+//! - `external`: the key file, HTTP and the Redis protocol, which a simulated node does not have
 //! - `keepalive`: link heartbeats while the node's thread is busy, which a simulated node does not have either
 
+mod external;
 mod joining;
 mod keepalive;
-mod outside;
 mod runner;
 
 use std::sync::Arc;
@@ -23,14 +23,14 @@ use headcount_presence::handle::Shared;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-use self::joining::{Joined, Joining};
+use self::external::ExternalServices;
+use self::joining::{JoinConfig, Joined};
 use self::keepalive::Keepalive;
-use self::outside::Outside;
 use self::runner::Runner;
-use crate::game::lease::{Site, Threads};
-use crate::node::{Node, NodeBuilder, NodeError, StopReason, View};
-use crate::persistence::{Folder, Writer};
-use crate::rpc::{Exchange, Links};
+use crate::game::lease::{NodeServices, Threads};
+use crate::node::{MembershipCache, Node, NodeBuilder, NodeError, StopReason};
+use crate::persistence::{DiskStorage, DiskWriter};
+use crate::rpc::{ClusterTransport, Dispatcher};
 
 impl NodeBuilder {
     /// Starts the node on its own thread. Returns once the node is listening and has contacted its seeds once. Use
@@ -39,14 +39,14 @@ impl NodeBuilder {
     /// # Errors
     /// [`NodeError`]. After an error, or if the future is dropped, nothing is left running.
     pub async fn start(self) -> Result<Node, NodeError> {
-        let joining = Joining::new(&self.config)?;
+        let joining = JoinConfig::new(&self.config)?;
         let mut world = World::real();
-        if self.config.resp.is_on() {
+        if self.config.resp.is_enabled() {
             // The whole node uses this clock. Mixed with a coarser one, time would appear to go backwards, which ends a
             // home node's lease.
             world.clock = Arc::new(ExactClock);
         }
-        let outside = Outside::new(self.config, &joining.cluster);
+        let external = ExternalServices::new(self.config, &joining.cluster);
         let (started, start) = oneshot::channel();
         let name = format!("headcount-{}", joining.cluster.node);
         let thread = std::thread::Builder::new().name(name).spawn(move || {
@@ -55,7 +55,7 @@ impl NodeBuilder {
                 Err(error) => return drop(started.send(Err(NodeError::Thread(error.to_string())))),
             };
             let tasks = tokio::task::LocalSet::new();
-            tasks.block_on(&runtime, run(joining.join(world, None), Some(outside), started));
+            tasks.block_on(&runtime, run(joining.join(world, None), Some(external), started));
         });
         thread.map_err(|error| NodeError::Thread(error.to_string()))?;
         start.await.unwrap_or(Err(NodeError::Stopped(StopReason::Failed)))
@@ -75,10 +75,10 @@ impl NodeBuilder {
 
     /// Like [`start_on`](Self::start_on), with a folder that replaces the directory in `data_dir`.
     #[doc(hidden)] // for the simulations
-    pub async fn start_with(self, world: World, folder: Option<Box<dyn Folder>>) -> Result<Node, NodeError> {
-        let joining = Joining::new(&self.config)?;
+    pub async fn start_with(self, world: World, storage: Option<Box<dyn DiskStorage>>) -> Result<Node, NodeError> {
+        let joining = JoinConfig::new(&self.config)?;
         let (started, start) = oneshot::channel();
-        tokio::task::spawn_local(run(joining.join(world, folder), None, started));
+        tokio::task::spawn_local(run(joining.join(world, storage), None, started));
         start.await.unwrap_or(Err(NodeError::Stopped(StopReason::Failed)))
     }
 }
@@ -86,7 +86,7 @@ impl NodeBuilder {
 /// Runs the node from startup until it stops.
 async fn run(
     joining: impl Future<Output = Result<Joined, NodeError>>,
-    outside: Option<Outside>,
+    external: Option<ExternalServices>,
     mut started: oneshot::Sender<Result<Node, NodeError>>,
 ) {
     let starting = tokio::select! {
@@ -101,51 +101,53 @@ async fn run(
     state.await_clock_check();
     let (me, limits) = (cluster.me(), state.limits().clone());
     let gossip_interval = limits.gossip_interval;
-    let shared = Shared::attended(state, cluster.clock());
-    let keepalive = outside.as_ref().map(|outside| Keepalive::start(Arc::clone(&shared), outside.heartbeat_interval));
+    let shared = Shared::with_actor(state, cluster.clock());
+    let keepalive =
+        external.as_ref().map(|external| Keepalive::start(Arc::clone(&shared), external.heartbeat_interval));
     let _keepalive = match keepalive.transpose() {
         Ok(keepalive) => keepalive,
         Err(error) => return drop(started.send(Err(NodeError::Thread(error.to_string())))),
     };
-    let (saver, _writing) = file.map(|file| Writer::spawn(me.node.clone(), Arc::clone(&shared), file)).unzip();
-    let (tell, told) = mpsc::unbounded_channel();
-    let exchange = Exchange::new(me.node.clone(), limits, Arc::new(Links(Arc::clone(&shared))));
-    let hearing = Arc::clone(&exchange);
-    PresenceActor::new(Arc::clone(&shared), events, tell, move |arrival| hearing.hear(arrival)).start();
+    let (disk, _writing) = file.map(|file| DiskWriter::spawn(me.node.clone(), Arc::clone(&shared), file)).unzip();
+    let (event_tx, presence_events) = mpsc::unbounded_channel();
+    let exchange = Dispatcher::new(me.node.clone(), limits, Arc::new(ClusterTransport(Arc::clone(&shared))));
+    let receiver = Arc::clone(&exchange);
+    PresenceActor::new(Arc::clone(&shared), events, event_tx, move |direct_event| receiver.dispatch(direct_event))
+        .start();
     shared.wake();
     // Let the actor start. If it were dropped before its first poll, it would start during the drop, when the timers no
     // longer exist.
     tokio::task::yield_now().await;
     let (ready, stopped) = (watch::Sender::new(None), watch::Sender::new(None));
-    let (presence, threads) = (ClusterPresence::new(&shared), Threads::new(outside.is_none()));
-    let site = Arc::new(Site::new(&me, presence, Arc::clone(&exchange), threads, detection_time));
+    let (presence, threads) = (ClusterPresence::new(&shared), Threads::new(external.is_none()));
+    let site = Arc::new(NodeServices::new(&me, presence, Arc::clone(&exchange), threads, detection_time));
     // The thread's own handle, which neither keeps the node running nor can stop it.
     let node = Node {
         shared,
         exchange,
-        saver,
+        disk,
         site,
         namespaces: Arc::default(),
         resp: Arc::default(),
-        view: Arc::new(View::new(&cluster)),
-        orders: mpsc::channel(1).0,
+        member_cache: Arc::new(MembershipCache::new(&cluster)),
+        commands: mpsc::channel(1).0,
         ready: ready.subscribe(),
         stopped: stopped.subscribe(),
         runtime: tokio::runtime::Handle::current(),
     };
-    let _saving = node.save_for_others();
+    let _saving = node.serve_save_requests();
     #[cfg(feature = "http")]
-    let _answering = crate::server::http::answer_others(node.clone());
+    let _serving = crate::server::http::serve_peers(node.clone());
     #[cfg(feature = "metrics")]
-    let _telling = crate::metrics::facade::tell(node.clone());
-    let (orders, ordered) = mpsc::channel(1);
-    match outside.map(|outside| outside.attend(&node)).transpose() {
+    let _publishing = crate::metrics::facade::spawn_publisher(node.clone());
+    let (commands, command_rx) = mpsc::channel(1);
+    match external.map(|external| external.start(&node)).transpose() {
         Err(error) => drop(started.send(Err(error))),
-        Ok(doors) => {
-            let (doors, first_save) = (doors.unwrap_or_default(), JoinSet::new());
-            let runner = Runner { cluster, node: node.clone(), ready, stopped, clients: None, doors, first_save };
-            if started.send(Ok(Node { orders, ..node.clone() })).is_ok() {
-                runner.follow(told, ordered, gossip_interval).await;
+        Ok(listeners) => {
+            let (listeners, first_sync) = (listeners.unwrap_or_default(), JoinSet::new());
+            let runner = Runner { cluster, node: node.clone(), ready, stopped, clients: None, listeners, first_sync };
+            if started.send(Ok(Node { commands, ..node.clone() })).is_ok() {
+                runner.run(presence_events, command_rx, gossip_interval).await;
             }
         }
     }

@@ -12,15 +12,17 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::outside::Doors;
-use crate::node::{FINISH_DEADLINE, FLUSH_INTERVAL, LEAVE_DEADLINE, LeaveReport, Node, Order, ReadyBy, StopReason};
-use crate::server::admin::service::ServedClients;
+use super::external::ExternalListeners;
+use crate::node::{
+    FINISH_DEADLINE, FLUSH_INTERVAL, LEAVE_DEADLINE, LeaveReport, Node, NodeCommand, ReadyBy, StopReason,
+};
+use crate::server::admin::service::AdminService;
 
 /// How long a node waits for its first sync before it reports ready anyway. A disk failure is logged.
-const FIRST_SAVE: Duration = Duration::from_mins(1);
+const FIRST_SYNC_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The time allowed for the final sync if the graceful leave has used up its deadline.
-const LAST_SAVE: Duration = Duration::from_millis(500);
+const FINAL_SYNC_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(super) struct Runner {
     pub(super) cluster: Cluster,
@@ -28,16 +30,16 @@ pub(super) struct Runner {
     pub(super) ready: watch::Sender<Option<ReadyBy>>,
     pub(super) stopped: watch::Sender<Option<StopReason>>,
     /// Set once the node is ready or is waiting for the rest of its cluster.
-    pub(super) clients: Option<ServedClients>,
-    pub(super) doors: Doors,
-    pub(super) first_save: JoinSet<ReadyBy>,
+    pub(super) clients: Option<AdminService>,
+    pub(super) listeners: ExternalListeners,
+    pub(super) first_sync: JoinSet<ReadyBy>,
 }
 
 impl Runner {
-    pub(super) async fn follow(
+    pub(super) async fn run(
         mut self,
-        mut told: mpsc::UnboundedReceiver<PresenceEvent>,
-        mut ordered: mpsc::Receiver<Order>,
+        mut events: mpsc::UnboundedReceiver<PresenceEvent>,
+        mut commands: mpsc::Receiver<NodeCommand>,
         gossip_interval: Duration,
     ) {
         if self.node.shared.read(|state, _| state.limits().fleet_size) > 0 {
@@ -48,48 +50,50 @@ impl Runner {
         loop {
             tokio::select! {
                 biased;
-                order = ordered.recv() => {
-                    match order {
-                        Some(Order::Leave(report)) => drop(report.send(self.leave().await)),
-                        Some(Order::Stop) | None => {}
+                command = commands.recv() => {
+                    match command {
+                        Some(NodeCommand::Leave(report)) => drop(report.send(self.leave().await)),
+                        Some(NodeCommand::Stop) | None => {}
                     }
                     return;
                 }
-                event = told.recv() => {
+                event = events.recv() => {
                     let Some(event) = event else { return };
-                    if let Some(reason) = self.note(event) {
+                    if let Some(reason) = self.handle_event(event) {
                         self.stopped.send_replace(Some(reason));
                         return;
                     }
                 }
-                Some(Ok(by)) = self.first_save.join_next() => self.announce(by),
-                _ = refresh.tick() => self.node.view.refresh(&self.cluster),
+                Some(Ok(by)) = self.first_sync.join_next() => self.set_ready(by),
+                _ = refresh.tick() => self.node.member_cache.refresh(&self.cluster),
             }
         }
     }
 
     /// Handles an event from the presence actor. Returns the reason if the node must stop.
-    fn note(&mut self, event: PresenceEvent) -> Option<StopReason> {
+    fn handle_event(&mut self, event: PresenceEvent) -> Option<StopReason> {
         match event {
-            PresenceEvent::Ready(by) if self.node.saver.is_none() => self.announce(by),
+            PresenceEvent::Ready(by) if self.node.disk.is_none() => self.set_ready(by),
             PresenceEvent::Ready(by) => {
                 // Sync first: after `ready`, an operator may stop the next node or copy this node's file.
                 let node = self.node.clone();
-                self.first_save.spawn_local(async move {
-                    drop(node.save(1, FIRST_SAVE).await);
+                self.first_sync.spawn_local(async move {
+                    drop(node.save(1, FIRST_SYNC_TIMEOUT).await);
                     by
                 });
             }
-            PresenceEvent::Member { member, state, reason } => self.node.view.note_member(member, state, reason),
+            PresenceEvent::Member { member, state, reason } => {
+                self.node.member_cache.update_member(member, state, reason)
+            }
             PresenceEvent::DeclareGone(origin, reason) => self.cluster.declare_gone(origin, reason),
-            PresenceEvent::ClockAssumed => self.cluster.assume_clock(),
-            PresenceEvent::Reincarnated(me) => self.node.view.note_me(me),
+            PresenceEvent::ClockAssumed => self.cluster.trust_clock(),
+            PresenceEvent::Reincarnated(me) => self.node.member_cache.update_me(me),
             PresenceEvent::Superseded(by) => return Some(StopReason::Superseded { by }),
         }
         None
     }
 
-    fn announce(&mut self, by: ReadyBy) {
+    fn set_ready(&mut self, by: ReadyBy) {
         self.ready.send_replace(Some(by));
         self.serve_clients();
     }
@@ -97,7 +101,7 @@ impl Runner {
     /// Starts serving clients. Until the node has the cluster's data, it accepts only operators.
     fn serve_clients(&mut self) {
         self.cluster.admit_only_operators(!self.node.is_ready());
-        self.clients.get_or_insert_with(|| ServedClients::serve(self.cluster.clients(), self.node.clone()));
+        self.clients.get_or_insert_with(|| AdminService::start(self.cluster.clients(), self.node.clone()));
     }
 
     async fn leave(mut self) -> LeaveReport {
@@ -105,35 +109,35 @@ impl Runner {
         site.leave().await;
         let (finished_by, flushed_by) = (Instant::now() + FINISH_DEADLINE, Instant::now() + LEAVE_DEADLINE / 2);
         // Drain in this order, because clients make requests and request handlers make calls.
-        futures::join!(OptionFuture::from(self.clients.map(ServedClients::part)), self.doors.part());
-        let (withdrawn, last) = (shared.on_topics(State::end_all_receiving), exchange.last_request());
-        let is_withdrawn = || shared.read(|state, _| state.interest_noted() >= withdrawn);
+        futures::join!(OptionFuture::from(self.clients.map(AdminService::shutdown)), self.listeners.drain());
+        let (withdrawn, last) = (shared.write_topics(State::unregister_all_receivers), exchange.last_request());
+        let is_withdrawn = || shared.read(|state, _| state.acked_interest_version() >= withdrawn);
         // Reserve some time for the calls in case a handler hangs.
-        wait(finished_by - FINISH_DEADLINE / 4, || is_withdrawn() && exchange.has_finished(last)).await;
-        wait(finished_by, || shared.write(|state, _| state.finish_calls())).await;
+        wait_until(finished_by - FINISH_DEADLINE / 4, || is_withdrawn() && exchange.has_finished(last)).await;
+        wait_until(finished_by, || shared.write(|state, _| state.drain_calls())).await;
         exchange.close();
         shared.write(|state, _| state.close());
-        wait(flushed_by, || shared.read(|state, _| state.is_flushed())).await;
-        let parting = self.cluster.leave(LEAVE_DEADLINE / 2).await;
+        wait_until(flushed_by, || shared.read(|state, _| state.is_flushed())).await;
+        let outcome = self.cluster.leave(LEAVE_DEADLINE / 2).await;
         let has_data = shared.read(|state, _| state.limits().fleet_size > 1 && state.stats().rows > 0);
-        if let Some(saver) = &self.node.saver {
-            let within = (flushed_by + LEAVE_DEADLINE / 2 - Instant::now()).max(LAST_SAVE);
-            if let Err(error) = self.node.save(1, within).await {
+        if let Some(disk) = &self.node.disk {
+            let timeout = (flushed_by + LEAVE_DEADLINE / 2 - Instant::now()).max(FINAL_SYNC_TIMEOUT);
+            if let Err(error) = self.node.save(1, timeout).await {
                 tracing::error!(node = %self.node.me().node, "this node is leaving with a data file that lacks its \
                     last writes: {error}");
             } else {
-                saver.has_left_whole.store(true, Ordering::Release);
+                disk.is_finalized.store(true, Ordering::Release);
             }
-        } else if has_data && parting.confirmed.is_empty() {
+        } else if has_data && outcome.confirmed.is_empty() {
             tracing::warn!(node = %self.node.me().node, "no other node acknowledged that this node is leaving; if none \
                 is running, the data is lost when this node stops");
         }
-        let unheard_writes = shared.read(|state, _| state.unheard());
-        LeaveReport { confirmed: parting.confirmed, unconfirmed: parting.unconfirmed, unheard_writes }
+        let unheard_writes = shared.read(|state, _| state.unreplicated_ops());
+        LeaveReport { confirmed: outcome.confirmed, unconfirmed: outcome.unconfirmed, unheard_writes }
     }
 }
 
-async fn wait(deadline: Instant, is_done: impl Fn() -> bool) {
+async fn wait_until(deadline: Instant, is_done: impl Fn() -> bool) {
     while !is_done() && Instant::now() < deadline {
         tokio::time::sleep(FLUSH_INTERVAL).await;
     }

@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use crate::process::{Node, Plan, free_address};
 
 /// If set, the test acts as a host. The value is its index, all addresses and the file, separated by spaces.
-const HOST: &str = "HOST_OF_A_CLOCK";
+const HOST_ENV: &str = "HOST_OF_A_CLOCK";
 
 struct Clock {
     here: Here<Self>,
@@ -49,13 +49,13 @@ impl Hosted for Clock {
 }
 
 #[tokio::main]
-async fn host(words: &str) {
-    let words: Vec<&str> = words.splitn(5, ' ').collect();
-    let (name, addresses) = (words[0], &words[1..4]);
+async fn run_host(args: &str) {
+    let args: Vec<&str> = args.splitn(5, ' ').collect();
+    let (name, addresses) = (args[0], &args[1..4]);
     let node = headcount::Node::builder(name).listen(addresses[name.parse::<usize>().unwrap()]);
     let node = node.seeds(addresses.iter().copied()).start().await.unwrap();
     let clocks = node.actors::<Clock>("clock");
-    let _hosting = clocks.host_with(File::options().append(true).open(words[4]).unwrap()).await.unwrap();
+    let _hosting = clocks.host_with(File::options().append(true).open(args[4]).unwrap()).await.unwrap();
     clocks.create("only").await.unwrap();
     eprintln!("it hosts");
     // Blocks until the parent test closes standard input.
@@ -63,13 +63,13 @@ async fn host(words: &str) {
 }
 
 /// Waits for 100 more ticks. Returns the epoch, node and count of every tick so far.
-fn more_ticks(file: &Path) -> Vec<[usize; 3]> {
+fn wait_for_ticks(file: &Path) -> Vec<[usize; 3]> {
     let tick =
         |line: &str| line.strip_suffix('\n')?.split(' ').flat_map(str::parse).collect::<Vec<_>>().try_into().ok();
     let read = || fs::read_to_string(file).unwrap().split_inclusive('\n').filter_map(tick).collect::<Vec<_>>();
-    let (before, since) = (read().len(), Instant::now());
+    let (before, started) = (read().len(), Instant::now());
     while read().len() < before + 100 {
-        assert!(since.elapsed() < Duration::from_mins(1), "no process runs the actor");
+        assert!(started.elapsed() < Duration::from_mins(1), "no process runs the actor");
         std::thread::sleep(Duration::from_millis(50));
     }
     read()
@@ -77,27 +77,27 @@ fn more_ticks(file: &Path) -> Vec<[usize; 3]> {
 
 #[test]
 fn an_actor_outlives_sigstop_and_sigkill_and_ticks_in_one_place() {
-    if let Ok(words) = std::env::var(HOST) {
-        return host(&words);
+    if let Ok(args) = std::env::var(HOST_ENV) {
+        return run_host(&args);
     }
     let (file, addresses) = (tempfile::NamedTempFile::new().unwrap(), [(); 3].map(|()| free_address()).join(" "));
     let hosts = ["0", "1", "2"].map(|name| {
         let mut command = Command::new(std::env::current_exe().unwrap());
         command.args(["an_actor_outlives_sigstop", "--nocapture"]);
-        command.env(HOST, format!("{name} {addresses} {}", file.path().display()));
+        command.env(HOST_ENV, format!("{name} {addresses} {}", file.path().display()));
         Node::spawn(Plan::new(name), command)
     });
     for host in &hosts {
         host.logs("it hosts");
     }
-    let ticking = || &hosts[more_ticks(file.path()).last().unwrap()[1]];
-    let first = ticking();
-    first.stop();
-    ticking();
+    let active_host = || &hosts[wait_for_ticks(file.path()).last().unwrap()[1]];
+    let first = active_host();
+    first.pause();
+    active_host();
     first.signal(Signal::CONT);
-    ticking().signal(Signal::KILL);
+    active_host().signal(Signal::KILL);
 
-    let ticks = more_ticks(file.path());
+    let ticks = wait_for_ticks(file.path());
     let runs: Vec<_> = ticks.chunk_by(|a, b| a[..2] == b[..2]).collect();
     // SIGSTOP may arrive in the middle of a tick, which the process finishes when it resumes.
     let late = runs.windows(2).filter(|pair| pair[1][0][0] <= pair[0][0][0]).map(|pair| pair[1].len());

@@ -6,7 +6,7 @@
 use crate::process::{Node, cluster, values};
 
 /// Each step: write commands, a read command, and the read's expected reply on every node.
-const STORY: &[(&[&str], &str, &[&str])] = &[
+const SCENARIO: &[(&[&str], &str, &[&str])] = &[
     (&["SET greeting \"hello all\""], "GET greeting", &["\"hello all\""]),
     (&["SET bytes \"\\x00\\xff\\n\""], "GET bytes", &["\"\\x00\\xff\\n\""]),
     (&["SET once a", "SET once b"], "GET once", &["\"b\""]),
@@ -34,10 +34,10 @@ const STORY: &[(&[&str], &str, &[&str])] = &[
 #[test]
 fn every_command_written_on_one_node_is_read_on_the_others() {
     let mut nodes = cluster(["a", "b", "c"]);
-    for (turn, (writes, read, expected)) in STORY.iter().enumerate() {
+    for (turn, (writes, read, expected)) in SCENARIO.iter().enumerate() {
         for write in *writes {
-            let answer = nodes[turn % 3].ask(write);
-            assert!(!answer.concat().contains("(error)"), "{write}: {answer:?}");
+            let reply = nodes[turn % 3].ask(write);
+            assert!(!reply.concat().contains("(error)"), "{write}: {reply:?}");
         }
         for node in &mut nodes {
             node.eventually_shows(read, expected);
@@ -53,8 +53,8 @@ fn a_wrong_type_is_an_error_on_every_node_and_changes_nothing() {
     nodes[0].ask("SET name text");
     nodes[1].eventually_shows("GET name", &["\"text\""]);
     for node in &mut nodes {
-        let answer = node.ask("SADD name alice").concat();
-        assert!(answer.starts_with("(error) WRONGTYPE "), "{answer}");
+        let reply = node.ask("SADD name alice").concat();
+        assert!(reply.starts_with("(error) WRONGTYPE "), "{reply}");
         assert_eq!(node.ask("GET name"), ["\"text\""]);
         assert_eq!(node.ask("INCR name"), ["(error) ERR value is not an integer or out of range"]);
     }
@@ -128,9 +128,9 @@ fn the_console_replies_in_order_and_survives_invalid_input() {
     assert_eq!(node.ask(""), Vec::<String>::new());
     assert_eq!(node.ask("\u{0}\u{1}ü"), ["(error) ERR unknown command '\u{0}\u{1}ü'"]);
     let many: Vec<String> = (0..1000).map(|number| format!("RPLY{number}")).collect();
-    let answers = node.ask(&many.join("\n"));
+    let replies = node.ask(&many.join("\n"));
     let expected: Vec<String> = (0..1000).map(|number| format!("(error) ERR unknown command 'rply{number}'")).collect();
-    assert_eq!(answers, expected);
+    assert_eq!(replies, expected);
     assert_eq!(node.ask(&format!("SET {} v", "k".repeat(4097))).len(), 1, "a key over its limit is an error");
     assert!(stat(&mut node, "keys") == 0);
 }

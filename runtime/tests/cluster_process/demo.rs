@@ -10,14 +10,14 @@ use crate::process::program;
 #[test]
 fn the_demo_prints_plain_lines_and_passes_its_checks() {
     let output = program().args(["demo", "--nodes", "3", "--seconds", "4"]).stdin(Stdio::null()).output().unwrap();
-    let told = String::from_utf8_lossy(&output.stdout);
-    let failed = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{told}\n{failed}");
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{stdout}\n{stderr}");
     for part in ["c is killed, with", "have disappeared from every other node", "c has rejoined", "all checks passed"] {
-        assert!(told.contains(part), "{part:?} is missing in\n{told}");
+        assert!(stdout.contains(part), "{part:?} is missing in\n{stdout}");
     }
-    assert!(!told.contains('\u{1b}'), "no control sequences without a terminal:\n{told}");
-    assert_eq!(failed, "");
+    assert!(!stdout.contains('\u{1b}'), "no control sequences without a terminal:\n{stdout}");
+    assert_eq!(stderr, "");
 }
 
 #[test]

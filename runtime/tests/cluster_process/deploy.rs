@@ -18,7 +18,7 @@ const COMPOSE: &str = include_str!("../../../examples/deploy/compose.yaml");
 const ALERTS: &str = include_str!("../../../examples/deploy/alerts.yaml");
 const DOCKERFILE: &str = include_str!("../../../Dockerfile");
 
-fn leaves(node: &mut Node) {
+fn assert_leaves(node: &mut Node) {
     node.signal(Signal::TERM);
     assert_eq!(node.exit().code(), Some(0), "{}", node.log());
 }
@@ -30,7 +30,7 @@ fn the_systemd_unit_starts_a_node_that_leaves_on_sigterm() {
     let plan = Plan::new("a");
     let keys = directory.path().join("keys");
     std::fs::write(&keys, keygen()).unwrap();
-    let door = free_address();
+    let http_address = free_address();
     let text = SETTINGS
         .replace("0.0.0.0:7946", &plan.address)
         .replace("10.0.0.1:7946", &plan.address)
@@ -38,7 +38,7 @@ fn the_systemd_unit_starts_a_node_that_leaves_on_sigterm() {
         .replace("/etc/headcount/keys", keys.to_str().unwrap())
         .replace("/var/lib/headcount", directory.path().to_str().unwrap())
         .replace("fleet_size = 3", "fleet_size = 1")
-        .replace("127.0.0.1:7948", &door);
+        .replace("127.0.0.1:7948", &http_address);
     std::fs::write(&settings, text).unwrap();
     let line = UNIT.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/local/bin/headcount ")).unwrap();
     let line = line.replace("/etc/headcount/headcount.toml", settings.to_str().unwrap());
@@ -46,8 +46,8 @@ fn the_systemd_unit_starts_a_node_that_leaves_on_sigterm() {
     command.args(line.split(' '));
     let mut node = Node::spawn(plan, command);
     node.ready();
-    assert_eq!(get(&door, "/health", "").0, 200);
-    leaves(&mut node);
+    assert_eq!(get(&http_address, "/health", "").0, 200);
+    assert_leaves(&mut node);
 }
 
 #[test]
@@ -77,8 +77,8 @@ fn the_manifest_uses_the_current_image_and_enough_memory_and_storage() {
     let variables = container["env"].as_sequence().unwrap();
     let data = variables.iter().find(|it| it["name"] == "HEADCOUNT_LIMITS_MAX_MEMORY_BYTES").unwrap();
     let volume = &set["spec"]["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"];
-    for room in [&container["resources"]["limits"]["memory"], volume] {
-        assert!(mebibytes(room) >= 4 * mebibytes(&data["value"]), "{room:?}");
+    for capacity in [&container["resources"]["limits"]["memory"], volume] {
+        assert!(mebibytes(capacity) >= 4 * mebibytes(&data["value"]), "{capacity:?}");
     }
 }
 
@@ -91,9 +91,9 @@ fn the_services_of_the_compose_file_form_a_cluster_and_pass_their_health_check()
     let service = |plan: &Plan| &compose["services"][&plan.name];
     let ip = |plan: &Plan| service(plan)["networks"]["cluster"]["ipv4_address"].as_str().unwrap();
     let start = |plan: &Plan| {
-        let mut places: Vec<_> =
+        let mut substitutions: Vec<_> =
             plans.iter().map(|peer| (format!("{}:7946", ip(peer)), peer.address.clone())).collect();
-        places.extend([
+        substitutions.extend([
             (ip(plan).to_owned(), "127.0.0.1".to_owned()),
             ("0.0.0.0:7946".to_owned(), plan.address.clone()),
             ("0.0.0.0:7948".to_owned(), free_address()),
@@ -106,15 +106,16 @@ fn the_services_of_the_compose_file_form_a_cluster_and_pass_their_health_check()
         for (name, value) in service(plan)["environment"].as_mapping().unwrap() {
             let value = value.as_str().unwrap();
             let value = value.split_once(":-").map_or(value, |(_, default)| default.trim_end_matches('}'));
-            let value = places.iter().fold(value.to_owned(), |value, (theirs, ours)| value.replace(theirs, ours));
+            let value =
+                substitutions.iter().fold(value.to_owned(), |value, (theirs, ours)| value.replace(theirs, ours));
             command.env(name.as_str().unwrap(), value);
         }
         Node::spawn(plan.clone(), command)
     };
     let is_healthy = |plan: &Plan| {
-        let words = service(plan)["healthcheck"]["test"].as_sequence().unwrap().iter().skip(2);
-        let words = words.map(|word| word.as_str().unwrap().replace("127.0.0.1:7946", &plan.address));
-        program().args(words).output().unwrap().status.success()
+        let parts = service(plan)["healthcheck"]["test"].as_sequence().unwrap().iter().skip(2);
+        let parts = parts.map(|word| word.as_str().unwrap().replace("127.0.0.1:7946", &plan.address));
+        program().args(parts).output().unwrap().status.success()
     };
     let mut nodes = vec![start(&plans[0])];
     assert!(!is_healthy(&plans[0]), "one node of three is not ready");
@@ -123,7 +124,7 @@ fn the_services_of_the_compose_file_form_a_cluster_and_pass_their_health_check()
         assert!(node.ready().contains(" resp="));
         assert!(is_healthy(&node.plan));
     }
-    nodes.iter_mut().for_each(leaves);
+    nodes.iter_mut().for_each(assert_leaves);
 }
 
 #[test]
@@ -135,8 +136,8 @@ fn each_alert_uses_metrics_that_a_node_exports() {
     let rules = alerts["groups"][0]["rules"].as_sequence().unwrap();
     assert!(rules.len() > 10);
     for expression in rules.iter().map(|rule| rule["expr"].as_str().unwrap()) {
-        let words = expression.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-        let names: Vec<_> = words.filter(|word| word.starts_with("headcount_")).collect();
+        let parts = expression.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+        let names: Vec<_> = parts.filter(|word| word.starts_with("headcount_")).collect();
         let is_exported = |name: &&str| metrics.contains(&format!("# TYPE {name} "));
         assert!(!names.is_empty() && names.iter().all(is_exported), "{expression}");
     }
@@ -145,12 +146,12 @@ fn each_alert_uses_metrics_that_a_node_exports() {
 /// A pod of the manifest.
 struct Pod {
     node: Node,
-    door: String,
+    http_address: String,
 }
 
 /// Starts a pod as the kubelet would, with the given values for the pod's fields and secret, and with the given
 /// substitutions for the manifest's addresses and paths.
-fn start(container: &Value, plan: Plan, values: &HashMap<&str, String>, places: &[(&str, &str)]) -> Node {
+fn start_pod(container: &Value, plan: Plan, values: &HashMap<&str, String>, substitutions: &[(&str, &str)]) -> Node {
     let mut variables: Vec<(String, String)> = Vec::new();
     for variable in container["env"].as_sequence().unwrap() {
         let from = &variable["valueFrom"];
@@ -159,18 +160,18 @@ fn start(container: &Value, plan: Plan, values: &HashMap<&str, String>, places: 
             Some(source) => values[source].clone(),
             None => variable["value"].as_str().unwrap().to_owned(),
         };
-        for (name, of_it) in &variables {
-            value = value.replace(&format!("$({name})"), of_it);
+        for (name, replacement) in &variables {
+            value = value.replace(&format!("$({name})"), replacement);
         }
-        for (theirs, ours) in places {
+        for (theirs, ours) in substitutions {
             value = value.replace(theirs, ours);
         }
         variables.push((variable["name"].as_str().unwrap().to_owned(), value));
     }
-    let words: Vec<&str> = container["command"].as_sequence().unwrap().iter().filter_map(Value::as_str).collect();
-    assert_eq!(words[0], "/usr/local/bin/headcount");
+    let parts: Vec<&str> = container["command"].as_sequence().unwrap().iter().filter_map(Value::as_str).collect();
+    assert_eq!(parts[0], "/usr/local/bin/headcount");
     let mut command: Command = program();
-    command.args(&words[1..]).envs(variables);
+    command.args(&parts[1..]).envs(variables);
     Node::spawn(plan, command)
 }
 
@@ -193,7 +194,7 @@ fn the_pods_of_the_manifest_find_each_other_and_answer_their_probes() {
     let first = Plan::new("headcount-0");
     let mut pods = ["headcount-0", "headcount-1"].map(|pod| {
         let plan = if pod == first.name { first.clone() } else { Plan::new(pod) };
-        let door = free_address();
+        let http_address = free_address();
         let redis = free_address();
         let values = HashMap::from([
             ("status.podIP", "POD".to_owned()),
@@ -201,31 +202,31 @@ fn the_pods_of_the_manifest_find_each_other_and_answer_their_probes() {
             ("http-token", token.clone()),
             ("resp-password", "secret".to_owned()),
         ]);
-        let places = [
+        let substitutions = [
             ("0.0.0.0:7946", plan.address.as_str()),
             ("POD", "127.0.0.1"),
             (&format!("{name}:7946"), &first.address),
-            ("0.0.0.0:7948", &door),
+            ("0.0.0.0:7948", &http_address),
             ("0.0.0.0:6379", &redis),
             (volume["mountPath"].as_str().unwrap(), directory.path().to_str().unwrap()),
             ("/etc/headcount/keys", keys.to_str().unwrap()),
         ];
-        Pod { node: start(container, plan.clone(), &values, &places), door }
+        Pod { node: start_pod(container, plan.clone(), &values, &substitutions), http_address }
     });
     for pod in &mut pods {
         let redis = pod.node.ready().split_once(" resp=").unwrap().1.parse().unwrap();
-        assert_eq!(crate::wire::Client::at(redis).ask("AUTH secret"), "+OK");
+        assert_eq!(crate::wire::Client::connect(redis).call("AUTH secret"), "+OK");
         for probe in ["startupProbe", "readinessProbe", "livenessProbe"] {
             let path = container[probe]["httpGet"]["path"].as_str().unwrap();
-            assert_eq!(get(&pod.door, path, "").0, 200, "{path}");
+            assert_eq!(get(&pod.http_address, path, "").0, 200, "{path}");
         }
-        let (status, members) = get(&pod.door, "/members", &format!("Authorization: Bearer {token}\r\n"));
+        let (status, members) = get(&pod.http_address, "/members", &format!("Authorization: Bearer {token}\r\n"));
         assert!(status == 200 && members.contains("headcount-0"), "{members}");
     }
-    let (_, members) = get(&pods[1].door, "/members", &format!("Authorization: Bearer {token}\r\n"));
+    let (_, members) = get(&pods[1].http_address, "/members", &format!("Authorization: Bearer {token}\r\n"));
     assert!(members.contains("headcount-0") && members.contains("headcount-1"), "{members}");
     for pod in &mut pods {
-        leaves(&mut pod.node);
+        assert_leaves(&mut pod.node);
         assert!(directory.path().join(&pod.node.plan.name).join("data").exists());
     }
 }

@@ -75,7 +75,7 @@ fn a_paused_node_is_down_and_resumes_without_lost_or_duplicated_writes() {
         c.ask("INCR games");
     }
     // Paused right after the last reply, so acknowledged writes may or may not have been replicated.
-    c.stop();
+    c.pause();
     for node in [&mut a, &mut b] {
         node.eventually_shows("SMEMBERS online", &["(empty array)"]);
         node.eventually("MEMBERS", "c is down", |lines| state_of(lines, "c") == Some("down"));
@@ -117,10 +117,10 @@ fn repeated_signals_abort_a_leave_that_waits_for_a_paused_peer() {
     let [mut a, mut b] = cluster(["a", "b"]);
     b.ask("SADD linked yes");
     a.eventually_shows("SMEMBERS linked", &["\"yes\""]);
-    b.stop();
+    b.pause();
     a.signal(Signal::TERM);
     a.logs("SIGTERM: leaving");
-    while a.runs() {
+    while a.still_running() {
         a.signal(Signal::TERM);
         thread::sleep(Duration::from_millis(50));
     }
@@ -145,8 +145,8 @@ fn simultaneous_leaves_beside_a_dead_node_log_no_false_timeout_or_loss() {
         assert!(node.exit().success());
         let log = node.log();
         assert!(log.contains("not confirmed: c"), "{log}");
-        for untrue in ["this node Gone", "long silence", "new incarnation", "is rejoining", "may be lost"] {
-            assert!(!log.contains(untrue), "{log}");
+        for forbidden in ["this node Gone", "long silence", "new incarnation", "is rejoining", "may be lost"] {
+            assert!(!log.contains(forbidden), "{log}");
         }
     }
 }
@@ -154,7 +154,7 @@ fn simultaneous_leaves_beside_a_dead_node_log_no_false_timeout_or_loss() {
 #[test]
 fn a_leave_beside_a_paused_peer_logs_the_unreplicated_writes() {
     let [mut a, b] = cluster(["a", "b"]);
-    b.stop();
+    b.pause();
     a.ask("SADD lobby alice");
     a.signal(Signal::TERM);
     assert!(a.exit().success());

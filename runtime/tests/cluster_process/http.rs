@@ -7,8 +7,8 @@ use crate::process::{Node, Plan, free_address};
 
 /// Sends a GET request and returns the response's status and body.
 pub(crate) fn get(address: &str, path: &str, header: &str) -> (u16, String) {
-    let answer = send(address, &format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n{header}\r\n"));
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    let response = send(address, &format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n{header}\r\n"));
+    let (head, body) = response.split_once("\r\n\r\n").unwrap();
     (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
 }
 
@@ -25,12 +25,12 @@ fn start(name: &str, http: &str, seeds: &[&Plan]) -> Node {
 #[test]
 fn probes_metrics_and_json_routes_report_the_node_state() {
     let first = Plan::new("a");
-    let [door, other] = [free_address(), free_address()];
-    let mut a = first.clone().flags(&["--http", &door]).start();
+    let [http_address, other] = [free_address(), free_address()];
+    let mut a = first.clone().flags(&["--http", &http_address]).start();
     let mut b = start("b", &other, &[&first]);
     a.ask("SADD lobby alice bob");
     b.eventually_shows("SCARD lobby", &["(integer) 2"]);
-    for address in [&door, &other] {
+    for address in [&http_address, &other] {
         assert_eq!(get(address, "/health", ""), (200, "ok\n".to_owned()));
         assert_eq!(get(address, "/ready", ""), (200, "ready\n".to_owned()));
     }
@@ -54,18 +54,18 @@ fn probes_metrics_and_json_routes_report_the_node_state() {
         (&members[0]["name"], &members[1]["name"], &members[1]["state"]),
         (&"b".into(), &"a".into(), &"up".into())
     );
-    let told: serde_json::Value = serde_json::from_str(&get(&door, "/stats", "").1).unwrap();
-    assert_eq!((&told["presence"]["rows"], &told["presence"]["owned_rows"]), (&2.into(), &0.into()));
-    let (status, words) = get(&door, "/metric", "");
-    assert!(status == 404 && words.contains("/metrics"), "{words}");
-    for row in 0..101 {
-        a.ask(&format!("RPUSH long {row}"));
+    let stats: serde_json::Value = serde_json::from_str(&get(&http_address, "/stats", "").1).unwrap();
+    assert_eq!((&stats["presence"]["rows"], &stats["presence"]["owned_rows"]), (&2.into(), &0.into()));
+    let (status, message) = get(&http_address, "/metric", "");
+    assert!(status == 404 && message.contains("/metrics"), "{message}");
+    for element in 0..101 {
+        a.ask(&format!("RPUSH long {element}"));
     }
-    let found = |key: &str| json(&door, &format!("/key?name={key}"));
+    let found = |key: &str| json(&http_address, &format!("/key?name={key}"));
     let long = found("long");
     assert_eq!((long["count"].as_u64(), long["items"].as_array().map(Vec::len)), (Some(101), Some(100)));
     assert!(found("%00%ff+%26").is_null());
-    assert_eq!(get(&door, "/key", "").0, 400);
+    assert_eq!(get(&http_address, "/key", "").0, 400);
 }
 
 #[test]
@@ -127,28 +127,28 @@ fn json(address: &str, path: &str) -> serde_json::Value {
 #[test]
 fn one_node_reports_on_all_nodes_that_are_up() {
     let first = Plan::new("a");
-    let door = free_address();
+    let http_address = free_address();
     let mut a = first.clone().start();
-    let mut b = start("b", &door, &[&first]);
+    let mut b = start("b", &http_address, &[&first]);
     a.ask("OWNED SADD lobby alice");
     b.eventually_shows("SCARD lobby", &["(integer) 1"]);
-    let found = json(&door, "/all/key?name=lobby");
+    let found = json(&http_address, "/all/key?name=lobby");
     for node in ["a", "b"] {
         assert_eq!(found[node]["answer"]["items"][0]["owners"][0], "a", "{found}");
     }
-    let all = json(&door, "/all/overview");
+    let all = json(&http_address, "/all/overview");
     assert_eq!(all["a"]["answer"]["busiest_keys"][0]["name"], "lobby", "{all}");
     assert_eq!(all["b"]["answer"]["busiest_keys"], serde_json::json!([]), "only local writes are counted");
-    assert_eq!(get(&door, "/all/key", "").0, 400);
+    assert_eq!(get(&http_address, "/all/key", "").0, 400);
     for path in ["/all", "/all/metrics", "/all/all/stats", "/allstats"] {
-        assert_eq!(get(&door, path, "").0, 404, "{path}");
+        assert_eq!(get(&http_address, path, "").0, 404, "{path}");
     }
     a.kill();
     b.eventually_shows("SCARD lobby", &["(integer) 0"]);
-    let troubled = json(&door, "/all/overview");
-    assert_eq!(troubled["b"]["answer"]["troubles"]["a"], "silent", "{troubled}");
-    assert!(troubled["a"].is_null(), "a Down node is not queried: {troubled}");
-    let warnings = troubled["b"]["answer"]["warnings"].as_array().unwrap();
+    let degraded = json(&http_address, "/all/overview");
+    assert_eq!(degraded["b"]["answer"]["troubles"]["a"], "silent", "{degraded}");
+    assert!(degraded["a"].is_null(), "a Down node is not queried: {degraded}");
+    let warnings = degraded["b"]["answer"]["warnings"].as_array().unwrap();
     assert!(
         warnings.iter().any(|warning| warning["text"].as_str().unwrap().contains("is not responding;")),
         "{warnings:?}"
@@ -157,14 +157,14 @@ fn one_node_reports_on_all_nodes_that_are_up() {
 
 #[test]
 fn a_foreign_host_header_is_refused() {
-    let door = free_address();
-    let _node = start("a", &door, &[]);
+    let http_address = free_address();
+    let _node = start("a", &http_address, &[]);
     let ask = |host: &str| {
-        let mut stream = TcpStream::connect(&door).unwrap();
+        let mut stream = TcpStream::connect(&http_address).unwrap();
         write!(stream, "GET /members HTTP/1.1\r\nHost: {host}\r\n\r\n").unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).unwrap();
-        answer.split(' ').nth(1).unwrap().to_owned()
+        let mut response = String::new();
+        stream.read_to_string(&mut response).unwrap();
+        response.split(' ').nth(1).unwrap().to_owned()
     };
     for (host, status) in
         [("localhost:1", "200"), ("[::1]:1", "200"), ("127.0.0.1", "200"), ("foreign.example", "403"), ("", "403")]
@@ -175,50 +175,53 @@ fn a_foreign_host_header_is_refused() {
 
 #[test]
 fn routes_other_than_probes_require_the_configured_token() {
-    let door = free_address();
+    let http_address = free_address();
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("h.toml");
     let start = |settings: &str| {
         std::fs::write(&file, settings).unwrap();
         Plan::new("a").flags(&["--config", file.to_str().unwrap()]).spawn()
     };
-    let mut node = start(&format!("http = {door:?}\nhttp_token = \"correct horse battery\\n\"\n"));
+    let mut node = start(&format!("http = {http_address:?}\nhttp_token = \"correct horse battery\\n\"\n"));
     node.ready();
-    assert_eq!(get(&door, "/health", "").0, 200);
+    assert_eq!(get(&http_address, "/health", "").0, 200);
     for header in ["", "Authorization: Bearer correct horse batterz\r\n", "Authorization: Bearer \r\n"] {
-        assert_eq!(get(&door, "/metrics", header).0, 401, "{header}");
+        assert_eq!(get(&http_address, "/metrics", header).0, 401, "{header}");
     }
-    assert!(send(&door, "GET /stats HTTP/1.0\r\n\r\n").contains("\r\nwww-authenticate: Bearer "));
-    assert!(send(&door, "POST /health HTTP/1.0\r\n\r\n").contains("\r\nallow: GET, HEAD\r\n"));
+    assert!(send(&http_address, "GET /stats HTTP/1.0\r\n\r\n").contains("\r\nwww-authenticate: Bearer "));
+    assert!(send(&http_address, "POST /health HTTP/1.0\r\n\r\n").contains("\r\nallow: GET, HEAD\r\n"));
     for scheme in ["Bearer", "bearer"] {
-        assert_eq!(get(&door, "/metrics", &format!("Authorization: {scheme} correct horse battery\r\n")).0, 200);
+        assert_eq!(
+            get(&http_address, "/metrics", &format!("Authorization: {scheme} correct horse battery\r\n")).0,
+            200
+        );
     }
 
-    for (settings, words) in [
+    for (settings, message) in [
         ("http = \"0.0.0.0:1\"", "a loopback address, unless `http_token` is set"),
         ("http = \"127.0.0.1:1\"\nhttp_token = \"short\"", "must be at least 16 bytes"),
-        (&format!("http = {door:?}"), "(setting `http`): "),
+        (&format!("http = {http_address:?}"), "(setting `http`): "),
     ] {
         let mut refused = start(settings);
         assert_eq!(refused.exit().code(), Some(1), "{settings}");
         let error = refused.error();
-        assert!(error.contains(words) && !error.contains("short\""), "{error}");
+        assert!(error.contains(message) && !error.contains("short\""), "{error}");
     }
 }
 
 #[test]
 fn a_probe_does_not_wait_for_idle_connections_to_end() {
-    let door = free_address();
-    let _node = start("a", &door, &[]);
+    let http_address = free_address();
+    let _node = start("a", &http_address, &[]);
     let half = format!("GET /stats HTTP/1.1\r\nCookie: {}", "x".repeat(30_000));
-    let says = ["", &half, "GET /metrics HTTP/1.0\r\n\r\n"].into_iter().cycle().take(600);
-    let connect = |said: &str| {
-        let mut stream = TcpStream::connect(&door).unwrap();
-        stream.write_all(said.as_bytes()).unwrap();
+    let requests = ["", &half, "GET /metrics HTTP/1.0\r\n\r\n"].into_iter().cycle().take(600);
+    let connect = |sent: &str| {
+        let mut stream = TcpStream::connect(&http_address).unwrap();
+        stream.write_all(sent.as_bytes()).unwrap();
         stream
     };
-    let mut others: Vec<TcpStream> = says.map(connect).collect();
-    assert_eq!([get(&door, "/health", "").0, get(&door, "/ready", "").0], [200, 200]);
+    let mut others: Vec<TcpStream> = requests.map(connect).collect();
+    assert_eq!([get(&http_address, "/health", "").0, get(&http_address, "/ready", "").0], [200, 200]);
     // This connection is still served, although 100 idle ones were opened between it and the probes.
     write!(others[450], "GET /health HTTP/1.0\r\n\r\n").unwrap();
     assert!(std::io::read_to_string(&others[450]).unwrap().ends_with("ok\n"));

@@ -20,7 +20,7 @@ fn import(from: &str, into: &Node, flags: &[&str]) -> Output {
 }
 
 /// The exit code, standard output and standard error.
-fn told(output: &Output) -> (Option<i32>, String, String) {
+fn outcome(output: &Output) -> (Option<i32>, String, String) {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (output.status.code(), text(&output.stdout), text(&output.stderr))
 }
@@ -31,7 +31,7 @@ async fn fill(server: &Server, lists: u32) {
     server.other(&["EVAL", script, "0", &lists.to_string()]).await;
 }
 
-fn keys(node: &mut Node) -> u32 {
+fn key_count(node: &mut Node) -> u32 {
     let stats = node.ask("STATS");
     stats.iter().find_map(|line| line.strip_prefix("keys:")).unwrap().parse().unwrap()
 }
@@ -49,9 +49,9 @@ async fn an_import_copies_the_redis_and_the_importer_leaves() {
         server.other(command).await;
     }
     let [mut a, mut b] = cluster(["a", "b"]);
-    let (code, summary, error) = told(&import(&url(&server), &a, &["--pattern", "room*"]));
+    let (code, summary, error) = outcome(&import(&url(&server), &a, &["--pattern", "room*"]));
     assert_eq!((code, summary.as_str()), (Some(0), "copied 2: 0 strings, 0 sets, 1 hashes, 1 lists\n"), "{error}");
-    let (code, summary, error) = told(&import(&url(&server), &b, &[]));
+    let (code, summary, error) = outcome(&import(&url(&server), &b, &[]));
     assert_eq!(code, Some(0), "{error}");
     assert_eq!(summary, "copied 2: 1 strings, 1 sets, 0 hashes, 0 lists\n2 were already present\n");
     for node in [&mut a, &mut b] {
@@ -80,17 +80,17 @@ async fn keys_that_cannot_be_copied_are_listed_and_the_exit_code_is_1() {
                     1 cannot be copied (type zset; headcount has strings, sets, hashes and lists): ranks\n";
     let mut dry = program();
     let dry = dry.args(["import", &url(&server), "--dry-run"]).stdin(Stdio::null()).output().unwrap();
-    let (code, summary, error) = told(&dry);
+    let (code, summary, error) = outcome(&dry);
     assert_eq!((code, summary), (Some(1), format!("can be copied {expected}")), "{error}");
     assert!(error.ends_with("error: 2 of 3 keys cannot be copied\n"), "{error}");
-    assert_eq!(keys(&mut a), 0);
-    let (code, summary, error) = told(&import(&url(&server), &a, &[]));
+    assert_eq!(key_count(&mut a), 0);
+    let (code, summary, error) = outcome(&import(&url(&server), &a, &[]));
     assert_eq!((code, summary), (Some(1), format!("copied {expected}")), "{error}");
     a.ask("SET k ours");
-    let (code, summary, _) = told(&import(&url(&server), &a, &["--pattern", "k"]));
+    let (code, summary, _) = outcome(&import(&url(&server), &a, &["--pattern", "k"]));
     assert_eq!(code, Some(1));
     assert!(summary.ends_with("1 cannot be copied (the key has a different value in the cluster): k\n"), "{summary}");
-    let (code, _, error) = told(&import(&url(&server), &a, &["--pattern", "k", "--replace"]));
+    let (code, _, error) = outcome(&import(&url(&server), &a, &["--pattern", "k", "--replace"]));
     assert_eq!(code, Some(0), "{error}");
     a.eventually_shows("GET k", &["\"v\""]);
 }
@@ -108,8 +108,8 @@ async fn rerunning_a_killed_import_duplicates_nothing() {
         lines.iter().any(|line| line.strip_prefix("keys:").is_some_and(|keys| keys.parse::<u32>().unwrap() >= 500))
     });
     importer.kill();
-    assert!(keys(&mut a) < LISTS, "it was killed in the middle");
-    let (code, summary, error) = told(&import(&url(&server), &a, &[]));
+    assert!(key_count(&mut a) < LISTS, "it was killed in the middle");
+    let (code, summary, error) = outcome(&import(&url(&server), &a, &[]));
     assert_eq!(code, Some(0), "{summary}{error}");
     assert!(summary.ends_with(" were already present\n"), "{summary}");
     for node in [&mut a, &mut b] {
@@ -135,16 +135,16 @@ async fn a_second_importer_and_a_killed_redis_fail_with_clear_errors() {
     });
     // Keeps the first importer running until the second has been refused.
     server.other(&["CLIENT", "PAUSE", "20000", "ALL"]).await;
-    let (code, _, error) = told(&import(&url(&server), &a, &["--join-timeout", "500ms"]));
+    let (code, _, error) = outcome(&import(&url(&server), &a, &["--join-timeout", "500ms"]));
     assert!(code == Some(1) && error.contains("already has this node's name"), "{error}");
     server.kill();
     assert_eq!(importer.exit().code(), Some(1));
     let error = importer.error();
     assert!(error.contains(&format!("Redis at 127.0.0.1:{}", server.port)), "{error}");
     assert!(error.contains("run the same import again"), "{error}");
-    server.start_again().await;
+    server.restart().await;
     fill(&server, 30_000).await;
-    let (code, summary, error) = told(&import(&url(&server), &a, &[]));
+    let (code, summary, error) = outcome(&import(&url(&server), &a, &[]));
     assert_eq!(code, Some(0), "{summary}{error}");
     a.eventually("STATS", "all keys are imported", |lines| lines.contains(&"keys:30000".to_owned()));
 }
@@ -174,19 +174,19 @@ async fn an_interrupted_importer_leaves_gracefully_and_explains_how_to_resume() 
 async fn an_import_that_cannot_start_reports_why() {
     let server = Server::start_with(&["--requirepass", "secret"]).await;
     let [a] = cluster(["a"]);
-    let nowhere = format!("redis://127.0.0.1:{}/0", free_port());
-    let (code, summary, error) = told(&import(&nowhere, &a, &[]));
+    let unreachable_url = format!("redis://127.0.0.1:{}/0", free_port());
+    let (code, summary, error) = outcome(&import(&unreachable_url, &a, &[]));
     assert!(code == Some(1) && error.contains("cannot be reached"), "{error}");
     assert_eq!(summary, "", "nothing was read");
     let wrong = format!("redis://:wrong@127.0.0.1:{}/0", server.port);
-    let (code, _, error) = told(&import(&wrong, &a, &["--dry-run"]));
+    let (code, _, error) = outcome(&import(&wrong, &a, &["--dry-run"]));
     assert!(code == Some(1) && error.contains("rejected the user or password") && !error.contains("wrong@"), "{error}");
     let right = format!("redis://:secret@127.0.0.1:{}/0", server.port);
     let mut without_seeds = program();
     let without_seeds = without_seeds.args(["import", &right]).stdin(Stdio::null()).output().unwrap();
-    let (code, _, error) = told(&without_seeds);
+    let (code, _, error) = outcome(&without_seeds);
     assert!(code == Some(1) && error.contains("--seeds") && error.contains("--dry-run"), "{error}");
-    let (code, _, error) = told(&import(&right, &a, &["--cluster", "other", "--join-timeout", "1s"]));
+    let (code, _, error) = outcome(&import(&right, &a, &["--cluster", "other", "--join-timeout", "1s"]));
     assert!(code == Some(1) && error.contains("error: "), "{error}");
 }
 
@@ -199,21 +199,25 @@ async fn an_import_uses_the_redis_settings() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "[redis]\nkey_prefix = \"game:\"").unwrap();
     let [mut a] = cluster(["a"]);
-    let (code, summary, error) = told(&import(&url(&server), &a, &["--config", file.path().to_str().unwrap()]));
+    let (code, summary, error) = outcome(&import(&url(&server), &a, &["--config", file.path().to_str().unwrap()]));
     assert_eq!((code, summary.as_str()), (Some(0), "copied 2: 2 strings, 0 sets, 0 hashes, 0 lists\n"), "{error}");
     a.eventually_shows("GET lobby", &["\"v\""]);
 
-    let mut untrusting = program();
-    untrusting.env("HEADCOUNT_REDIS_ROOT_CERTIFICATES", "/no/such/file").args(["import", &url(&server), "--dry-run"]);
-    let (code, _, error) = told(&untrusting.stdin(Stdio::null()).output().unwrap());
+    let mut bad_certificates = program();
+    bad_certificates.env("HEADCOUNT_REDIS_ROOT_CERTIFICATES", "/no/such/file").args([
+        "import",
+        &url(&server),
+        "--dry-run",
+    ]);
+    let (code, _, error) = outcome(&bad_certificates.stdin(Stdio::null()).output().unwrap());
     assert!(code == Some(1) && error.contains("`redis.root_certificates` is \"/no/such/file\""), "{error}");
 
     let port = free_port();
-    let mut patient = program();
-    patient.env("HEADCOUNT_REDIS_WAIT_FOR_REDIS", "10m").env("HEADCOUNT_REDIS_CONNECT_TIMEOUT", "300ms");
-    patient.args(["import", &format!("redis://127.0.0.1:{port}"), "--dry-run"]);
-    let mut patient = Node::spawn(Plan::new("import"), patient);
-    patient.logs("cannot be reached yet; retrying");
-    let _late = Server::start_silent(port, &[]);
-    assert!(patient.exit().success(), "{}", patient.log());
+    let mut waiting = program();
+    waiting.env("HEADCOUNT_REDIS_WAIT_FOR_REDIS", "10m").env("HEADCOUNT_REDIS_CONNECT_TIMEOUT", "300ms");
+    waiting.args(["import", &format!("redis://127.0.0.1:{port}"), "--dry-run"]);
+    let mut waiting = Node::spawn(Plan::new("import"), waiting);
+    waiting.logs("cannot be reached yet; retrying");
+    let _late = Server::start_without_waiting(port, &[]);
+    assert!(waiting.exit().success(), "{}", waiting.log());
 }

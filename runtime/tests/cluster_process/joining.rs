@@ -8,7 +8,7 @@ use headcount::NodeId;
 
 use crate::process::{Node, Plan, cluster, plans, state_of};
 
-fn see_each_other(nodes: &mut [Node]) {
+fn wait_all_up(nodes: &mut [Node]) {
     let names: Vec<String> = nodes.iter().map(|node| node.plan.name.clone()).collect();
     for node in nodes {
         for name in &names {
@@ -23,8 +23,8 @@ fn a_node_without_seeds_is_ready_as_the_first() {
     let line = node.ready();
     assert_eq!(line, format!("ready a {} cluster=test members=1 by=first", node.plan.address));
     node.logs("no seeds are set");
-    let told = node.log_lines("no seeds are set");
-    assert!(told[0].contains(" INFO ") && told[0].contains("set the same `seeds` on every node"), "{told:?}");
+    let logged = node.log_lines("no seeds are set");
+    assert!(logged[0].contains(" INFO ") && logged[0].contains("set the same `seeds` on every node"), "{logged:?}");
 }
 
 /// Nodes that list only themselves as seeds form one-node clusters. The log must warn the operator.
@@ -33,11 +33,11 @@ fn a_node_whose_seeds_name_only_itself_warns_that_it_serves_alone() {
     let plan = Plan::new("a");
     let mut node = plan.clone().seeds([&plan]).start();
     node.logs("the seed list contains only this node");
-    let told = node.log_lines("the seed list contains only this node");
-    assert!(told[0].contains(" WARN ") && told[0].contains(&plan.address), "{told:?}");
-    assert!(told[0].contains("add other nodes to `seeds`"), "{told:?}");
+    let logged = node.log_lines("the seed list contains only this node");
+    assert!(logged[0].contains(" WARN ") && logged[0].contains(&plan.address), "{logged:?}");
+    assert!(logged[0].contains("add other nodes to `seeds`"), "{logged:?}");
     let mut second = Plan::new("b").seeds([&plan]).start();
-    see_each_other(std::slice::from_mut(&mut second));
+    wait_all_up(std::slice::from_mut(&mut second));
     node.eventually("MEMBERS", "b is up", |lines| state_of(lines, "b") == Some("up"));
 }
 
@@ -50,7 +50,7 @@ fn nodes_with_identical_seeds_join_and_the_first_resynchronises_on_restart() {
     for node in &mut nodes {
         node.ready();
     }
-    see_each_other(&mut nodes);
+    wait_all_up(&mut nodes);
     let [mut first, mut second] = nodes;
     first.ask("SADD lobby alice");
     second.eventually_shows("SMEMBERS lobby", &["\"alice\""]);
@@ -100,7 +100,7 @@ fn nodes_can_be_started_in_any_order() {
         for node in &mut nodes {
             node.ready();
         }
-        see_each_other(&mut nodes);
+        wait_all_up(&mut nodes);
         nodes[2].ask("SADD lobby alice");
         nodes[0].eventually_shows("SMEMBERS lobby", &["\"alice\""]);
     }
@@ -112,7 +112,7 @@ fn two_nodes_started_at_once_with_each_other_as_the_only_seed_find_each_other() 
     for node in &mut nodes {
         node.ready();
     }
-    see_each_other(&mut nodes);
+    wait_all_up(&mut nodes);
     nodes[0].ask("SADD lobby alice");
     nodes[1].ask("SADD lobby bob");
     for node in &mut nodes {
@@ -152,9 +152,9 @@ fn a_dead_seed_is_logged_once_and_does_not_block_joining() {
     // Several gossip and probe rounds later, the warning has still been logged only once.
     first.ask("INCR later");
     second.eventually_shows("GET later", &["\"1\""]);
-    let told = second.log_lines(&dead.address);
-    assert_eq!(told.len(), 2, "{told:#?}");
-    assert!(told[0].contains(" INFO ") && told[1].contains(" WARN "), "INFO first, then WARN: {told:#?}");
+    let logged = second.log_lines(&dead.address);
+    assert_eq!(logged.len(), 2, "{logged:#?}");
+    assert!(logged[0].contains(" INFO ") && logged[1].contains(" WARN "), "INFO first, then WARN: {logged:#?}");
 }
 
 #[test]
@@ -162,8 +162,11 @@ fn a_node_that_reaches_no_seed_warns_starts_alone_and_merges_later() {
     let late = Plan::new("late");
     let mut alone = Plan::new("alone").seeds([&late]).flags(&["--join-timeout", "500ms"]).spawn();
     assert!(alone.ready().ends_with("members=1 by=alone"));
-    let told = alone.log_lines(" WARN ");
-    assert!(told.len() == 1 && told[0].contains("no seed was reached") && told[0].contains("Check that"), "{told:#?}");
+    let logged = alone.log_lines(" WARN ");
+    assert!(
+        logged.len() == 1 && logged[0].contains("no seed was reached") && logged[0].contains("Check that"),
+        "{logged:#?}"
+    );
     alone.ask("SADD lobby alice");
     let mut late = late.start();
     late.ask("SADD lobby bob");
@@ -187,8 +190,8 @@ fn a_joiner_that_waits_for_a_dead_node_logs_this_under_its_own_name() {
     let [a, _b, c] = cluster(["a", "b", "c"]);
     c.kill();
     let joiner = Plan::new("joiner").seeds([&a.plan]).start();
-    let told = joiner.log_lines("joining: waiting for c");
-    assert!(told.len() == 1 && told[0].contains("node=joiner"), "{told:#?}\n{}", joiner.log());
+    let logged = joiner.log_lines("joining: waiting for c");
+    assert!(logged.len() == 1 && logged[0].contains("node=joiner"), "{logged:#?}\n{}", joiner.log());
 }
 
 #[test]
@@ -234,12 +237,12 @@ fn when_clusters_merge_the_older_of_two_nodes_with_one_name_exits() {
     let mut second = other.start();
     let (x, y) = (Plan::new("x").seeds([&one]), Plan::new("y").seeds([&other]));
     let _peers = [x.start(), y.start()];
-    let mut meeting = Plan::new("c").seeds([&x, &y]).spawn();
+    let mut bridge = Plan::new("c").seeds([&x, &y]).spawn();
     assert_eq!(first.exit().code(), Some(1));
     assert!(first.error().contains(&other.address), "{}", first.error());
-    meeting.ready();
+    bridge.ready();
     second.ask("SADD lobby bob");
-    meeting.eventually_shows("SMEMBERS lobby", &["\"bob\""]);
+    bridge.eventually_shows("SMEMBERS lobby", &["\"bob\""]);
 }
 
 #[test]

@@ -5,13 +5,13 @@ use std::fs;
 use crate::process::{Node, Plan, plans, program, state_of, values};
 
 pub(crate) fn keygen() -> String {
-    let made = program().arg("keygen").output().unwrap();
-    assert!(made.status.success());
-    String::from_utf8(made.stdout).unwrap().trim().to_owned()
+    let output = program().arg("keygen").output().unwrap();
+    assert!(output.status.success());
+    String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 
 /// A plan whose settings come from a file.
-pub(crate) fn with(plan: Plan, settings: &str, directory: &tempfile::TempDir) -> Plan {
+pub(crate) fn with_config(plan: Plan, settings: &str, directory: &tempfile::TempDir) -> Plan {
     let file = directory.path().join(format!("{}.toml", plan.name));
     fs::write(&file, settings).unwrap();
     plan.flags(&["--config", file.to_str().unwrap()])
@@ -23,7 +23,7 @@ fn nodes_with_no_key_or_a_wrong_key_are_refused_with_the_reason() {
     let (key, other) = (keygen(), keygen());
     assert_ne!(key, other);
     let keyed = format!("keys = [{key:?}]");
-    let members = plans(["a", "b", "c"]).map(|plan| with(plan, &keyed, &directory));
+    let members = plans(["a", "b", "c"]).map(|plan| with_config(plan, &keyed, &directory));
     let mut nodes = members.each_ref().map(Plan::spawn);
     for node in &mut nodes {
         node.ready();
@@ -32,14 +32,14 @@ fn nodes_with_no_key_or_a_wrong_key_are_refused_with_the_reason() {
     nodes[2].eventually_shows("SMEMBERS lobby", &["\"alice\""]);
 
     let mut bare = Plan::new("bare").seeds(&members).spawn();
-    let mut wrong = with(Plan::new("wrong").seeds(&members), &format!("keys = [{other:?}]"), &directory).spawn();
-    for (stranger, words) in [
+    let mut wrong = with_config(Plan::new("wrong").seeds(&members), &format!("keys = [{other:?}]"), &directory).spawn();
+    for (outsider, reason) in [
         (&mut bare, "its `keys` is set, and this node's is not set"),
         (&mut wrong, "it does not have the key that this process encrypts with"),
     ] {
-        assert_eq!(stranger.exit().code(), Some(1));
-        let error = stranger.error();
-        assert!(error.contains("refused this node") && error.contains(words), "{error}");
+        assert_eq!(outsider.exit().code(), Some(1));
+        let error = outsider.error();
+        assert!(error.contains("refused this node") && error.contains(reason), "{error}");
     }
     nodes[0].logs("it has no cluster key");
     nodes[0].logs("it encrypts with a key that this node does not have");
@@ -52,11 +52,11 @@ fn nodes_with_no_key_or_a_wrong_key_are_refused_with_the_reason() {
 }
 
 /// Performs a rolling restart with new settings.
-fn roll(nodes: Vec<Node>, plans: &[Plan], settings: &str, directory: &tempfile::TempDir) -> Vec<Node> {
+fn rolling_restart(nodes: Vec<Node>, plans: &[Plan], settings: &str, directory: &tempfile::TempDir) -> Vec<Node> {
     let restarted = nodes.into_iter().zip(plans).map(|(mut node, plan)| {
         node.signal(rustix::process::Signal::TERM);
         node.exit();
-        let mut node = with(plan.clone(), settings, directory).start();
+        let mut node = with_config(plan.clone(), settings, directory).start();
         for other in plans {
             node.eventually("MEMBERS", &format!("{} is up", other.name), |lines| {
                 state_of(lines, &other.name) == Some("up")
@@ -79,7 +79,7 @@ fn three_rolling_restarts_enable_a_key_without_data_loss() {
     nodes[0].ask("SADD lobby alice");
     nodes[1].eventually_shows("SMEMBERS lobby", &["\"alice\""]);
     for mode in ["accept", "send", "require"] {
-        nodes = roll(nodes, &plans, &format!("keys = [{key:?}]\nkey_mode = {mode:?}"), &directory);
+        nodes = rolling_restart(nodes, &plans, &format!("keys = [{key:?}]\nkey_mode = {mode:?}"), &directory);
         assert_eq!(values(&nodes[2].ask("SMEMBERS lobby")), ["\"alice\""], "{mode}");
     }
     let mut bare = Plan::new("bare").seeds(&plans).spawn();
@@ -94,10 +94,10 @@ fn key_files_accept_windows_encodings_and_warn_if_world_readable() {
     for (bytes, mode) in [(text.into_bytes(), 0o640), (utf16, 0o644)] {
         fs::write(&file, bytes).unwrap();
         fs::set_permissions(&file, std::os::unix::fs::PermissionsExt::from_mode(mode)).unwrap();
-        let mut node = with(Plan::new("a"), &format!("keys_file = '{}'", file.display()), &directory).start();
+        let mut node = with_config(Plan::new("a"), &format!("keys_file = '{}'", file.display()), &directory).start();
         node.send("QUIT\n");
         assert!(node.exit().success());
         assert_eq!(node.log().contains("lets all users of this machine read"), mode == 0o644);
     }
-    with(Plan::new("a"), "key_mode = 'send'", &directory).start().logs("`key_mode` has no effect without keys");
+    with_config(Plan::new("a"), "key_mode = 'send'", &directory).start().logs("`key_mode` has no effect without keys");
 }

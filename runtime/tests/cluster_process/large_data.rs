@@ -40,7 +40,7 @@ const SHAPES: [(&str, usize, &[&str]); 20] = [
 fn start(plan: Plan) -> (Node, Client) {
     let port = free_address();
     let node = plan.flags(&["--resp-listen", &port]).start();
-    (node, Client::at(port.parse().unwrap()))
+    (node, Client::connect(port.parse().unwrap()))
 }
 
 fn stat(node: &mut Node, name: &str) -> f64 {
@@ -60,7 +60,7 @@ fn pipeline(client: &mut Client, numbers: &[usize], commands: &[&str]) {
         let lines = |n: &usize| script.replace('#', &n.to_string()).replace('@', &(n / 100).to_string());
         client.send(numbers.iter().map(lines).collect::<String>());
         for _ in 0..numbers.len() * commands.len() {
-            let reply = client.hear();
+            let reply = client.read_reply();
             assert!(!reply.starts_with('-'), "{commands:?}: {reply}");
         }
     }
@@ -104,7 +104,7 @@ impl Pair {
         const BATCH: usize = 4000;
         let entries = |numbers: Range<usize>| numbers.map(|n| entry.replace('#', &n.to_string())).collect::<Vec<_>>();
         for first in (0..LARGE_KEY_ENTRIES).step_by(BATCH) {
-            let reply = self.client.ask(&format!("{command} {}", entries(first..first + BATCH).join(" ")));
+            let reply = self.client.call(&format!("{command} {}", entries(first..first + BATCH).join(" ")));
             assert!(reply.starts_with(':'), "{command}: {reply}");
         }
         self.replicate();
@@ -119,10 +119,10 @@ impl Pair {
     fn run(&mut self, commands: &[&str]) {
         for command in commands {
             let start = Instant::now();
-            self.client.tell(command);
+            self.client.send_command(command);
             let begins_with = std::io::BufRead::fill_buf(&mut self.client.0).unwrap()[0];
             println!("{command:<40}{:>8.2} s", start.elapsed().as_secs_f64());
-            let reply = self.client.frame().unwrap();
+            let reply = self.client.read_frame().unwrap();
             assert_ne!(begins_with, b'-', "{command}: {reply}");
             self.replicate();
         }

@@ -9,18 +9,18 @@
 //! - `commands`: replication of console commands
 //! - `joining`: live and dead seeds, and refusals
 //! - `faults`: crashes, pauses, restarts and graceful leaves
-//! - `fleet`: nodes that wait for the expected cluster size
+//! - `cluster_size`: nodes that wait for the expected cluster size
 //! - `demo`: `headcount demo`
 //! - `emit`: `headcount emit`
 //! - `keys`: cluster keys
 //! - `large_data`: memory use, and commands on very large keys
 //! - `log`: logging of dead nodes
 //! - `restarts`: rolling restarts under load
-//! - `switched_off`: full cluster shutdown and recovery from disk
+//! - `full_shutdown`: full cluster shutdown and recovery from disk
 //! - `http`: probes and metrics
 //! - `deploy`: the files for systemd, Compose and Kubernetes
 //! - `import`: copying a Redis into a cluster
-//! - `ranges`: port ranges, for processes with identical settings on one machine
+//! - `port_ranges`: port ranges, for processes with identical settings on one machine
 //! - `redis`: the CLI with the Redis backend (`server`)
 //! - `redis_port`: the Redis port's log lines and TLS certificate
 //! - `upgrade`: mixed clusters with a released version
@@ -33,14 +33,15 @@
 
 mod actors;
 mod ask;
+#[cfg(feature = "http")]
+mod cluster_size;
 mod commands;
 mod demo;
 #[cfg(all(feature = "http", feature = "resp"))]
 mod deploy;
 mod emit;
 mod faults;
-#[cfg(feature = "http")]
-mod fleet;
+mod full_shutdown;
 #[cfg(feature = "http")]
 mod http;
 #[cfg(feature = "redis")]
@@ -50,10 +51,10 @@ mod keys;
 #[cfg(all(feature = "resp", target_os = "linux"))]
 mod large_data;
 mod log;
+mod port_ranges;
 #[path = "../../../cluster/tests/ports/mod.rs"]
 mod ports;
 mod process;
-mod ranges;
 #[cfg(feature = "redis")]
 mod redis;
 #[cfg(feature = "resp")]
@@ -63,7 +64,6 @@ mod restarts;
 #[allow(dead_code)] // the Redis backend's tests use more of it
 #[path = "../redis/server.rs"]
 mod server;
-mod switched_off;
 mod upgrade;
 mod usage;
 #[cfg(feature = "resp")]

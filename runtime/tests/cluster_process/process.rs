@@ -31,7 +31,7 @@ pub(crate) struct Plan {
     redis: Option<String>,
     flags: Vec<String>,
     /// The path of a different `headcount` binary.
-    program: Option<PathBuf>,
+    binary: Option<PathBuf>,
 }
 
 impl Plan {
@@ -39,7 +39,7 @@ impl Plan {
     pub(crate) fn new(name: &str) -> Self {
         let address = free_address();
         let (cluster, seeds) = ("test".to_owned(), Vec::new());
-        Self { name: name.to_owned(), address, cluster, seeds, redis: None, flags: Vec::new(), program: None }
+        Self { name: name.to_owned(), address, cluster, seeds, redis: None, flags: Vec::new(), binary: None }
     }
 
     /// A node with the Redis backend.
@@ -73,14 +73,14 @@ impl Plan {
     }
 
     /// Uses a different `headcount` binary.
-    pub(crate) fn program(mut self, program: PathBuf) -> Self {
-        self.program = Some(program);
+    pub(crate) fn binary(mut self, program: PathBuf) -> Self {
+        self.binary = Some(program);
         self
     }
 
     /// Starts the process and does not wait for anything.
     pub(crate) fn spawn(&self) -> Node {
-        let mut command = self.program.as_ref().map_or_else(program, |path| without_settings(Command::new(path)));
+        let mut command = self.binary.as_ref().map_or_else(program, |path| without_settings(Command::new(path)));
         command.args(["node", "--name", &self.name]);
         match &self.redis {
             Some(url) => command.args(["--backend", url]),
@@ -155,7 +155,7 @@ pub(crate) struct Node {
     log_reader: Option<JoinHandle<()>>,
     /// Pub/sub messages that arrived between replies.
     messages: VecDeque<String>,
-    asked: u64,
+    commands_sent: u64,
 }
 
 impl Node {
@@ -166,16 +166,25 @@ impl Node {
         let out = BufReader::new(child.stdout.take().unwrap());
         thread::spawn(move || out.lines().map_while(Result::ok).try_for_each(|line| lines.send(line)));
         let log = Arc::new(Mutex::new(String::new()));
-        let kept = Arc::clone(&log);
+        let shared_log = Arc::clone(&log);
         let mut err = child.stderr.take().unwrap();
         let log_reader = thread::spawn(move || {
             let mut bytes = [0; 4096];
             while let Ok(1..) = err.read(&mut bytes).inspect(|&read| {
-                kept.lock().unwrap().push_str(&String::from_utf8_lossy(&bytes[..read]));
+                shared_log.lock().unwrap().push_str(&String::from_utf8_lossy(&bytes[..read]));
             }) {}
         });
         let stdin = child.stdin.take();
-        Self { plan, child, stdin, stdout, log, log_reader: Some(log_reader), messages: VecDeque::new(), asked: 0 }
+        Self {
+            plan,
+            child,
+            stdin,
+            stdout,
+            log,
+            log_reader: Some(log_reader),
+            messages: VecDeque::new(),
+            commands_sent: 0,
+        }
     }
 
     /// The process ID.
@@ -186,44 +195,49 @@ impl Node {
 
     /// Waits for the `ready` line and returns it.
     pub(crate) fn ready(&mut self) -> String {
-        let line = self.line();
-        assert!(line.starts_with("ready "), "{line:?} is not a ready line\n{}", self.story());
+        let line = self.next_line();
+        assert!(line.starts_with("ready "), "{line:?} is not a ready line\n{}", self.labelled_log());
         line
     }
 
     /// Sends a command and returns the lines of its reply.
     pub(crate) fn ask(&mut self, command: &str) -> Vec<String> {
-        self.asked += 1;
-        let end = format!("end-{}", self.asked);
+        self.commands_sent += 1;
+        let end = format!("end-{}", self.commands_sent);
         self.send(&format!("{command}\nPING {end}\n"));
         let end = format!("{end:?}");
-        let mut answer = Vec::new();
+        let mut reply = Vec::new();
         loop {
-            let line = self.line();
+            let line = self.next_line();
             if line == end {
-                return answer;
+                return reply;
             }
             if ["message ", "pmessage ", "gap "].iter().any(|kind| line.starts_with(kind)) {
                 self.messages.push_back(line);
             } else {
-                answer.push(line);
+                reply.push(line);
             }
         }
     }
 
     /// Repeats a command until its reply satisfies the predicate.
-    pub(crate) fn eventually(&mut self, command: &str, what: &str, good: impl Fn(&[String]) -> bool) -> Vec<String> {
-        let begun = Instant::now();
+    pub(crate) fn eventually(
+        &mut self,
+        command: &str,
+        what: &str,
+        predicate: impl Fn(&[String]) -> bool,
+    ) -> Vec<String> {
+        let started = Instant::now();
         loop {
-            let answer = self.ask(command);
-            if good(&answer) {
-                return answer;
+            let reply = self.ask(command);
+            if predicate(&reply) {
+                return reply;
             }
             assert!(
-                begun.elapsed() < PATIENCE,
-                "{}: timed out waiting for: {what}; {command} returned {answer:#?}\n{}",
+                started.elapsed() < PATIENCE,
+                "{}: timed out waiting for: {what}; {command} returned {reply:#?}\n{}",
                 self.plan.name,
-                self.story()
+                self.labelled_log()
             );
             thread::sleep(Duration::from_millis(20));
         }
@@ -240,7 +254,7 @@ impl Node {
     pub(crate) fn message(&mut self) -> String {
         match self.messages.pop_front() {
             Some(message) => message,
-            None => self.line(),
+            None => self.next_line(),
         }
     }
 
@@ -248,7 +262,7 @@ impl Node {
     pub(crate) fn send(&mut self, text: &str) {
         let stdin = self.stdin.as_mut().expect("standard input was not closed by the test");
         if let Err(reason) = stdin.write_all(text.as_bytes()).and_then(|()| stdin.flush()) {
-            panic!("cannot write to {}: {reason}\n{}", self.plan.name, self.story());
+            panic!("cannot write to {}: {reason}\n{}", self.plan.name, self.labelled_log());
         }
     }
 
@@ -263,10 +277,15 @@ impl Node {
     }
 
     /// Pauses the process with SIGSTOP, and returns once all its threads have stopped.
-    pub(crate) fn stop(&self) {
+    pub(crate) fn pause(&self) {
         self.signal(Signal::STOP);
         let stopped = waitpid(Some(Pid::from_child(&self.child)), WaitOptions::UNTRACED).unwrap();
-        assert!(stopped.is_some_and(|(_, status)| status.stopped()), "{} has exited\n{}", self.plan.name, self.story());
+        assert!(
+            stopped.is_some_and(|(_, status)| status.stopped()),
+            "{} has exited\n{}",
+            self.plan.name,
+            self.labelled_log()
+        );
     }
 
     /// Kills the process with SIGKILL, and returns the plan for restarting it.
@@ -277,28 +296,28 @@ impl Node {
     }
 
     /// Whether the process still runs.
-    pub(crate) fn runs(&mut self) -> bool {
+    pub(crate) fn still_running(&mut self) -> bool {
         self.child.try_wait().unwrap().is_none()
     }
 
     /// Waits until the process exits and its log is complete.
     pub(crate) fn exit(&mut self) -> ExitStatus {
-        let begun = Instant::now();
+        let started = Instant::now();
         loop {
             if let Some(status) = self.child.try_wait().unwrap() {
                 self.log_reader.take().map(JoinHandle::join);
                 return status;
             }
-            assert!(begun.elapsed() < PATIENCE, "{} did not exit\n{}", self.plan.name, self.story());
+            assert!(started.elapsed() < PATIENCE, "{} did not exit\n{}", self.plan.name, self.labelled_log());
             thread::sleep(Duration::from_millis(5));
         }
     }
 
     /// Waits until the log contains `text`.
     pub(crate) fn logs(&self, text: &str) {
-        let begun = Instant::now();
+        let started = Instant::now();
         while !self.log.lock().unwrap().contains(text) {
-            assert!(begun.elapsed() < PATIENCE, "{} never logged {text:?}\n{}", self.plan.name, self.story());
+            assert!(started.elapsed() < PATIENCE, "{} never logged {text:?}\n{}", self.plan.name, self.labelled_log());
             thread::sleep(Duration::from_millis(5));
         }
     }
@@ -321,19 +340,19 @@ impl Node {
     /// The error message of an exited process: its log from `error:` onwards.
     pub(crate) fn error(&self) -> String {
         let log = self.log();
-        let at = log.find("error: ").unwrap_or_else(|| panic!("no error was logged\n{}", self.story()));
+        let at = log.find("error: ").unwrap_or_else(|| panic!("no error was logged\n{}", self.labelled_log()));
         log[at..].to_owned()
     }
 
-    fn line(&mut self) -> String {
+    fn next_line(&mut self) -> String {
         match self.stdout.recv_timeout(PATIENCE) {
             Ok(line) => line,
-            Err(RecvTimeoutError::Timeout) => panic!("{} printed nothing\n{}", self.plan.name, self.story()),
-            Err(RecvTimeoutError::Disconnected) => panic!("{} has exited\n{}", self.plan.name, self.story()),
+            Err(RecvTimeoutError::Timeout) => panic!("{} printed nothing\n{}", self.plan.name, self.labelled_log()),
+            Err(RecvTimeoutError::Disconnected) => panic!("{} has exited\n{}", self.plan.name, self.labelled_log()),
         }
     }
 
-    fn story(&self) -> String {
+    fn labelled_log(&self) -> String {
         format!("log of {}:\n{}", self.plan.name, self.log())
     }
 }
@@ -343,7 +362,7 @@ impl Drop for Node {
         let _ = self.child.kill();
         let _ = self.child.wait();
         if thread::panicking() {
-            eprintln!("{}", self.story());
+            eprintln!("{}", self.labelled_log());
         }
     }
 }

@@ -64,9 +64,9 @@ async fn the_console_works_over_redis_and_reports_unsupported_commands() {
     assert_eq!(b.ask("SUBSCRIBE chat"), ["1) \"subscribe\"", "2) \"chat\"", "3) (integer) 1"]);
     b.ask("PSUBSCRIBE ch*");
     assert_eq!(a.ask("PUBLISH chat \"hello all\""), ["(integer) 2"]);
-    let mut heard = [b.message(), b.message()];
-    heard.sort();
-    assert_eq!(heard, ["message chat \"hello all\"", "pmessage ch* chat \"hello all\""]);
+    let mut received = [b.message(), b.message()];
+    received.sort();
+    assert_eq!(received, ["message chat \"hello all\"", "pmessage ch* chat \"hello all\""]);
     assert_eq!(a.ask("RPUSH jobs one two"), ["(integer) 2"]);
     assert_eq!(b.ask("BLPOP empty jobs 2.5"), ["1) \"jobs\"", "2) \"one\""]);
     assert_eq!(a.ask("HOMED INCR ticket"), ["(integer) 1"]);
@@ -77,7 +77,7 @@ async fn the_console_works_over_redis_and_reports_unsupported_commands() {
     a.ask("OWNED HSET at alice a");
     let stats = a.ask("STATS");
     for line in ["connected:1", "lease_held:1", "owned_rows:1", "topics:0"] {
-        assert!(stats.iter().any(|told| told == line), "{line} is not in {stats:?}");
+        assert!(stats.iter().any(|stat| stat == line), "{line} is not in {stats:?}");
     }
     let members = a.ask("MEMBERS");
     assert_eq!((state_of(&members, "a"), state_of(&members, "b")), (Some("up"), Some("up")), "{members:?}");
@@ -104,23 +104,23 @@ async fn a_duplicate_node_name_is_refused_and_the_first_node_continues() {
 #[tokio::test]
 async fn without_redis_a_node_exits_with_an_error_or_waits_as_configured() {
     let port = free_port();
-    let nowhere = format!("redis://:hidden@127.0.0.1:{port}/0");
-    let mut hasty = Plan::over("a", &nowhere).spawn();
-    assert_eq!(hasty.exit().code(), Some(1));
-    let error = hasty.error();
+    let unreachable_url = format!("redis://:hidden@127.0.0.1:{port}/0");
+    let mut failing = Plan::over("a", &unreachable_url).spawn();
+    assert_eq!(failing.exit().code(), Some(1));
+    let error = failing.error();
     assert!(
         error.contains(&format!("127.0.0.1:{port} cannot be reached")) && error.contains("wait_for_redis"),
         "{error}"
     );
-    assert!(!hasty.log().contains("hidden"), "a password is in the log: {}", hasty.log());
+    assert!(!failing.log().contains("hidden"), "a password is in the log: {}", failing.log());
     let mut command = program();
     command.args(["node", "--name", "a", "--backend", &format!("redis://127.0.0.1:{port}")]);
     command.env("HEADCOUNT_REDIS_WAIT_FOR_REDIS", "10m");
-    let mut patient = Node::spawn(Plan::over("a", "waits"), command);
-    patient.logs("cannot be reached yet; retrying");
-    let _server = Server::start_silent(port, &[]);
-    patient.ready();
-    assert_eq!(patient.ask("INCR n"), ["(integer) 1"]);
+    let mut waiting = Node::spawn(Plan::over("a", "waits"), command);
+    waiting.logs("cannot be reached yet; retrying");
+    let _server = Server::start_without_waiting(port, &[]);
+    waiting.ready();
+    assert_eq!(waiting.ask("INCR n"), ["(integer) 1"]);
 }
 
 #[tokio::test]
@@ -134,11 +134,11 @@ async fn a_wrong_password_or_invalid_url_is_a_fatal_error() {
             "setting `backend` is \"http://..@host\", but must be \"cluster\", a Redis URL",
         ),
     ];
-    for (address, words) in table {
+    for (address, reason) in table {
         let mut node = Plan::over("a", &address).spawn();
         assert_eq!(node.exit().code(), Some(1), "{address}");
         let error = node.error();
-        assert!(error.contains(words), "{address}: {error}");
+        assert!(error.contains(reason), "{address}: {error}");
         assert!(!node.log().contains("wrong@"), "a password is in the log: {}", node.log());
     }
     let mut right = Plan::over("a", &format!("redis://default:secret@127.0.0.1:{}/0", server.port)).start();
@@ -153,11 +153,11 @@ async fn ephemeral_entries_and_subscriptions_are_restored_after_redis_restarts()
     b.ask("OWNED SADD lobby bob");
     b.ask("SUBSCRIBE chat");
     server.kill();
-    let answer = a.ask("SADD lobby nobody").concat();
-    assert!(answer.starts_with("(error) ERR redis: "), "{answer}");
+    let reply = a.ask("SADD lobby nobody").concat();
+    assert!(reply.starts_with("(error) ERR redis: "), "{reply}");
     let members = a.ask("MEMBERS").concat();
     assert!(members.starts_with("(error) ERR redis: "), "membership is unknown: {members}");
-    server.start_again().await;
+    server.restart().await;
     a.eventually_shows("SMEMBERS lobby", &["\"alice\"", "\"bob\""]);
     assert_eq!(b.message(), "gap chat unknown");
     assert_eq!(a.ask("PUBLISH chat again"), ["(integer) 1"]);
@@ -177,18 +177,18 @@ async fn settings_without_effect_over_redis_are_logged() {
 
 #[tokio::test]
 async fn only_a_policy_known_to_evict_leases_causes_a_startup_warning() {
-    const WARNED: &str = "maxmemory-policy noeviction";
+    const WARNING: &str = "maxmemory-policy noeviction";
     let server = Server::start_with(&["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"]).await;
     let node = start("a", &server);
-    node.logs(WARNED);
-    assert_eq!(node.log().matches(WARNED).count(), 1);
+    node.logs(WARNING);
+    assert_eq!(node.log().matches(WARNING).count(), 1);
     server.other(&["ACL", "SETUSER", "player", "on", ">pw", "~*", "&*", "+@all", "-info", "-config"]).await;
     let player = Plan::over("b", &format!("redis://player:pw@127.0.0.1:{}/0", server.port)).start();
     assert!(!player.log().contains("WARN"), "{}", player.log());
-    for (policy, most) in [("noeviction", "100mb"), ("volatile-lru", "100mb"), ("allkeys-lru", "0")] {
-        server.other(&["CONFIG", "SET", "maxmemory-policy", policy, "maxmemory", most]).await;
+    for (policy, maxmemory) in [("noeviction", "100mb"), ("volatile-lru", "100mb"), ("allkeys-lru", "0")] {
+        server.other(&["CONFIG", "SET", "maxmemory-policy", policy, "maxmemory", maxmemory]).await;
         let mut node = start("c", &server);
-        assert!(!node.log().contains("WARN"), "{policy} {most}: {}", node.log());
+        assert!(!node.log().contains("WARN"), "{policy} {maxmemory}: {}", node.log());
         node.signal(Signal::TERM);
         node.exit();
     }
@@ -221,8 +221,8 @@ async fn a_node_whose_name_was_taken_logs_once_and_refuses_only_owned_writes() {
         redis.call('ZADD', 'headcount:leases', '9e15', 'another')";
     server.other(&["EVAL", take, "0"]).await;
     node.logs("another live process has the name a");
-    let asked = server.calls("evalsha").await;
-    crate::server::until("several heartbeats", async || server.calls("evalsha").await >= asked + 12).await;
+    let calls_before = server.call_count("evalsha").await;
+    crate::server::until("several heartbeats", async || server.call_count("evalsha").await >= calls_before + 12).await;
     assert_eq!(node.log().matches("another live process").count(), 1, "{}", node.log());
     let refused = node.ask("OWNED SADD lobby alice").concat();
     assert!(refused.contains("nothing was written") && refused.contains("has the name a"), "{refused}");

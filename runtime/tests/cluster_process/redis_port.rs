@@ -23,13 +23,13 @@ fn spawn(variables: &[(&str, &str)]) -> (Node, SocketAddr) {
 fn each_kind_of_refusal_is_logged_once_with_the_clients_name_and_all_are_counted() {
     let (mut node, port) = spawn(&[]);
     node.ready();
-    let mut client = Client::at(port);
-    client.ask("CLIENT SETNAME shop");
-    client.ask("SET text a");
+    let mut client = Client::connect(port);
+    client.call("CLIENT SETNAME shop");
+    client.call("SET text a");
     // Unknown, failed under the lock, and failed after a wait.
     let refused = ["EVAL x 0", "eval y 0", "AUHT secret", "SADD text a", "SADD text b", "SAVE", "SAVE"];
     for command in refused {
-        assert!(client.ask(command).starts_with('-'), "{command}");
+        assert!(client.call(command).starts_with('-'), "{command}");
     }
     node.logs("SAVE from the client");
     let lines = node.log_lines("a Redis command was refused");
@@ -38,7 +38,7 @@ fn each_kind_of_refusal_is_logged_once_with_the_clients_name_and_all_are_counted
 
     for first in 'a'..='z' {
         for second in 'a'..='z' {
-            client.ask(&format!("no\x1b{first}{second}"));
+            client.call(&format!("no\x1b{first}{second}"));
         }
     }
     assert!(node.ask("STATS").contains(&format!("resp_refused:{}", refused.len() + 26 * 26)));
@@ -79,18 +79,18 @@ fn sighup_reloads_a_usable_certificate_and_open_connections_continue() {
     let (mut node, port) = spawn(&[("HEADCOUNT_RESP_TLS_CERTIFICATE", &certificate), ("HEADCOUNT_RESP_TLS_KEY", &key)]);
     node.ready();
     let mut first = connect_with_tls(port, &old.cert);
-    assert_eq!(first.ask("INCR n"), ":1");
+    assert_eq!(first.call("INCR n"), ":1");
 
     std::fs::write(&certificate, new.cert.pem()).unwrap();
     node.signal(Signal::HUP);
     node.logs("keeps its current TLS certificate: setting `resp.tls_key`");
-    assert_eq!(connect_with_tls(port, &old.cert).ask("INCR n"), ":2");
+    assert_eq!(connect_with_tls(port, &old.cert).call("INCR n"), ":2");
 
     std::fs::write(&key, new.signing_key.serialize_pem()).unwrap();
     node.signal(Signal::HUP);
     node.logs("the TLS certificate was reloaded");
-    assert_eq!(connect_with_tls(port, &new.cert).ask("INCR n"), ":3");
-    assert_eq!(first.ask("INCR n"), ":4");
+    assert_eq!(connect_with_tls(port, &new.cert).call("INCR n"), ":3");
+    assert_eq!(first.call("INCR n"), ":4");
     assert!(!node.log().contains("is not valid at this time"));
 
     let mut expired = rcgen::CertificateParams::new(["localhost".to_owned()]).unwrap();
@@ -106,5 +106,5 @@ fn sighup_does_not_end_a_node_without_a_certificate() {
     node.ready();
     node.signal(Signal::HUP);
     node.logs("has no TLS certificate to reload");
-    assert_eq!(Client::at(port).ask("PING"), "+PONG");
+    assert_eq!(Client::connect(port).call("PING"), "+PONG");
 }

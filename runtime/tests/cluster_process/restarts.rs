@@ -12,7 +12,7 @@ use crate::process::{Node, plans};
 /// The delay between two calls of one client.
 const PAUSE: Duration = Duration::from_millis(2);
 
-async fn restart_in_turn(requires: HomeRequires, restarts: usize) {
+async fn rolling_restart(requires: HomeRequires, restarts: usize) {
     let flags = ["--fleet-size", "5", "--home-requires", &requires.to_string()];
     let mut nodes: [Node; 5] = plans(["a", "b", "c", "d", "e"]).map(|plan| plan.flags(&flags).spawn());
     for node in &mut nodes {
@@ -27,7 +27,7 @@ async fn restart_in_turn(requires: HomeRequires, restarts: usize) {
 
     let is_over = Cell::new(false);
     let turns = || (1..).take_while(|_| !is_over.get());
-    let asking = join_all((0..5).map(async |first| {
+    let incrementing = join_all((0..5).map(async |first| {
         let order = [&addresses[first..], &addresses[..first]].concat();
         let console = RemoteConsole::connect("test", None, order).await.unwrap();
         for turn in turns() {
@@ -47,8 +47,11 @@ async fn restart_in_turn(requires: HomeRequires, restarts: usize) {
         while emitter.to("alice").fetch_sockets().await.unwrap().is_empty() {}
         for turn in turns() {
             assert_eq!(emitter.to("alice").broadcast(turn.to_string()).await, Ok(1));
-            let heard = socket.recv().await;
-            assert!(matches!(&heard, Some(SocketEvent::Packet(it)) if it.payload == turn.to_string()), "{heard:?}");
+            let received = socket.recv().await;
+            assert!(
+                matches!(&received, Some(SocketEvent::Packet(it)) if it.payload == turn.to_string()),
+                "{received:?}"
+            );
             tokio::time::sleep(PAUSE).await;
         }
     };
@@ -64,18 +67,18 @@ async fn restart_in_turn(requires: HomeRequires, restarts: usize) {
         });
         restarted.await.inspect(|_| is_over.set(true)).unwrap()
     };
-    tokio::join!(asking, popping, emitting, restarting);
+    tokio::join!(incrementing, popping, emitting, restarting);
 }
 
 #[tokio::test]
 async fn no_call_fails_while_each_node_is_restarted() {
-    restart_in_turn(HomeRequires::Any, 5).await;
-    restart_in_turn(HomeRequires::Majority, 5).await;
+    rolling_restart(HomeRequires::Any, 5).await;
+    rolling_restart(HomeRequires::Majority, 5).await;
 }
 
 #[tokio::test]
 #[ignore = "takes minutes; ./test --long runs it"]
 async fn no_call_fails_during_a_hundred_rolling_restarts() {
-    restart_in_turn(HomeRequires::Any, 250).await;
-    restart_in_turn(HomeRequires::Majority, 250).await;
+    rolling_restart(HomeRequires::Any, 250).await;
+    rolling_restart(HomeRequires::Majority, 250).await;
 }

@@ -7,27 +7,32 @@ use rustix::process::Signal;
 use crate::process::{Node, Plan, state_of};
 
 /// The released binary, which `./test --long` builds.
-fn released() -> PathBuf {
+fn released_binary() -> PathBuf {
     std::env::var_os("HEADCOUNT_RELEASED").expect("HEADCOUNT_RELEASED is the released binary").into()
 }
 
 /// Asserts that every node sees all members, has all entries and receives every node's messages.
-fn assert_whole(nodes: &mut [Node], rows: &[String], ticket: &mut u64) {
+fn assert_healthy(nodes: &mut [Node], entries: &[String], ticket: &mut u64) {
     let names: Vec<String> = nodes.iter().map(|node| node.plan.name.clone()).collect();
     for node in &mut *nodes {
         for name in &names {
             node.eventually("MEMBERS", &format!("{name} is up"), |lines| state_of(lines, name) == Some("up"));
         }
-        let rows: Vec<&str> = rows.iter().map(String::as_str).collect();
-        node.eventually_shows("SMEMBERS rows", &rows);
+        let entries: Vec<&str> = entries.iter().map(String::as_str).collect();
+        node.eventually_shows("SMEMBERS rows", &entries);
         *ticket += 1;
         assert_eq!(node.ask("HOMED INCR ticket"), [format!("(integer) {ticket}")], "each result is unique");
     }
-    for speaker in 0..nodes.len() {
-        let said = format!("\"from-{speaker}\"");
-        nodes[speaker].ask(&format!("PUBLISH chat {said}"));
+    for publisher in 0..nodes.len() {
+        let payload = format!("\"from-{publisher}\"");
+        nodes[publisher].ask(&format!("PUBLISH chat {payload}"));
         for node in &mut *nodes {
-            assert_eq!(node.message(), format!("message chat {said}"), "{} receives from n{speaker}", node.plan.name);
+            assert_eq!(
+                node.message(),
+                format!("message chat {payload}"),
+                "{} receives from n{publisher}",
+                node.plan.name
+            );
         }
     }
 }
@@ -37,27 +42,27 @@ fn assert_whole(nodes: &mut [Node], rows: &[String], ticket: &mut u64) {
 fn a_rolling_upgrade_loses_no_entries_or_messages() {
     let bare = ["a", "b", "c"].map(Plan::new);
     let plans = bare.clone().map(|plan| plan.seeds(&bare));
-    let mut nodes: Vec<Node> = plans.iter().map(|plan| plan.clone().program(released()).spawn()).collect();
+    let mut nodes: Vec<Node> = plans.iter().map(|plan| plan.clone().binary(released_binary()).spawn()).collect();
     for node in &mut nodes {
         node.ready();
         node.ask("SUBSCRIBE chat");
     }
     let directory = tempfile::tempdir().unwrap();
-    let (mut rows, mut ticket) = (Vec::new(), 0);
+    let (mut entries, mut ticket) = (Vec::new(), 0);
     for (index, plan) in plans.iter().enumerate() {
         for node in &mut nodes {
-            let row = format!("{}-{index}", node.plan.name);
-            node.ask(&format!("SADD rows {row}"));
-            rows.push(format!("{row:?}"));
+            let entry = format!("{}-{index}", node.plan.name);
+            node.ask(&format!("SADD rows {entry}"));
+            entries.push(format!("{entry:?}"));
         }
-        assert_whole(&mut nodes, &rows, &mut ticket);
+        assert_healthy(&mut nodes, &entries, &mut ticket);
         nodes[index].signal(Signal::TERM);
         assert!(nodes[index].exit().success());
         // The first node gets no `data_dir`, so that released, in-memory and persistent nodes all meet.
         let disk = ["--data-dir", directory.path().to_str().unwrap()];
         nodes[index] = plan.clone().flags(if index == 0 { &[] } else { &disk }).start();
         nodes[index].ask("SUBSCRIBE chat");
-        assert_whole(&mut nodes, &rows, &mut ticket);
+        assert_healthy(&mut nodes, &entries, &mut ticket);
     }
 }
 
@@ -71,7 +76,7 @@ fn a_released_node_gets_entries_of_forgotten_origins_and_applies_their_fold() {
     }
     let mut new = plan.start();
     new.eventually("STATS", "old origins are forgotten", |lines| lines.contains(&"origins:1".to_owned()));
-    let mut old = Plan::new("old").seeds([&plan]).program(released()).start();
+    let mut old = Plan::new("old").seeds([&plan]).binary(released_binary()).start();
     assert_eq!(old.ask("GET total"), ["\"30\""]);
     new.ask("INCR total");
     old.eventually_shows("GET total", &["\"31\""]);
@@ -83,35 +88,35 @@ fn a_released_node_gets_entries_of_forgotten_origins_and_applies_their_fold() {
 #[test]
 #[ignore = "needs HEADCOUNT_RELEASED, the released program"]
 fn redis_clients_work_beside_a_released_node_that_gets_only_known_commands() {
-    let plan = Plan::new("old").program(released());
+    let plan = Plan::new("old").binary(released_binary());
     let mut old = plan.start();
     let mut new = Plan::new("new").seeds([&plan]).flags(&["--resp-listen", "127.0.0.1:0"]).spawn();
-    let mut client = crate::wire::Client::at(new.ready().split_once(" resp=").unwrap().1.parse().unwrap());
+    let mut client = crate::wire::Client::connect(new.ready().split_once(" resp=").unwrap().1.parse().unwrap());
     let mut refused = 0;
     for key in 0..20 {
-        assert_eq!(client.ask(&format!("INCR n{key}")), ":1");
-        assert_eq!(client.ask(&format!("SET lock{key} me NX PX 600000")), "+OK");
-        assert_eq!(client.ask(&format!("DELEX lock{key} IFEQ me")), ":1");
-        let appended = client.ask(&format!("APPEND s{key} x"));
+        assert_eq!(client.call(&format!("INCR n{key}")), ":1");
+        assert_eq!(client.call(&format!("SET lock{key} me NX PX 600000")), "+OK");
+        assert_eq!(client.call(&format!("DELEX lock{key} IFEQ me")), ":1");
+        let appended = client.call(&format!("APPEND s{key} x"));
         refused += usize::from(appended.contains("it runs an older release"));
         if appended == ":1" {
             old.eventually_shows(&format!("GET s{key}"), &["\"x\""]);
         }
     }
     // From 0.1.2 on, a node serves the Redis protocol and knows all of these commands.
-    let help = std::process::Command::new(released()).args(["node", "--help"]).output().unwrap();
+    let help = std::process::Command::new(released_binary()).args(["node", "--help"]).output().unwrap();
     let expected = if String::from_utf8_lossy(&help.stdout).contains("--resp-listen") { 0..1 } else { 1..20 };
     assert!(expected.contains(&refused), "{refused}");
     for line in ["RPUSH l a b c", "LTRIM l 1 -1", "ZADD z 1 m"] {
-        client.ask(line);
+        client.call(line);
     }
     old.eventually_shows("LRANGE l 0 -1", &["\"b\"", "\"c\""]);
     old.ask("SUBSCRIBE news");
-    assert_eq!(client.ask("PUBLISH news counted"), ":1");
+    assert_eq!(client.call("PUBLISH news counted"), ":1");
     assert_eq!(old.message(), r#"message news "counted""#);
-    client.ask("SUBSCRIBE chat");
+    client.call("SUBSCRIBE chat");
     old.ask("PUBLISH chat hello");
-    assert_eq!(client.hear(), r#"*["message" "chat" "hello"]"#);
+    assert_eq!(client.read_reply(), r#"*["message" "chat" "hello"]"#);
     assert!(new.ask("STATS").contains(&"links_lost:0".to_owned()));
     assert_eq!(old.ask("DIGEST"), new.ask("DIGEST"));
 }

@@ -118,7 +118,7 @@ fn closing_standard_input_ends_the_console_but_not_the_node() {
     first.close_stdin();
     second.eventually_shows("SMEMBERS lobby", &["\"alice\""]);
     first.logs("the node keeps running");
-    assert!(first.runs());
+    assert!(first.still_running());
     second.ask("PUBLISH chat hello");
     while first.message() != "message chat \"hello\"" {}
     first.signal(Signal::TERM);
@@ -133,7 +133,7 @@ fn without_a_console_standard_input_is_not_read() {
     let plan = Plan::new("b").seeds([&node.plan]);
     let mut other = plan.start();
     other.ask("SADD lobby alice");
-    assert!(node.runs());
+    assert!(node.still_running());
     node.signal(Signal::TERM);
     assert!(node.exit().success());
 }
@@ -168,8 +168,8 @@ fn ctrl_d_on_a_terminal_leaves_also_while_a_command_waits() {
         let mut child = command.stdin(keyboard).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
         let mut terminal = File::from(terminal);
         terminal.write_all(format!("{typed}\x04").as_bytes()).unwrap();
-        let begun = Instant::now();
-        while child.try_wait().unwrap().is_none() && begun.elapsed() < PATIENCE {
+        let started = Instant::now();
+        while child.try_wait().unwrap().is_none() && started.elapsed() < PATIENCE {
             thread::sleep(Duration::from_millis(5));
         }
         let status = child.try_wait().unwrap();

@@ -2,7 +2,7 @@
 
 use headcount::{Limits, Presence};
 
-use crate::differs::Differs;
+use crate::behaviour::Behaviour;
 
 /// A backend with one node or several, started for one case and stopped with it.
 pub(crate) trait Backend: Sized + Send + Sync + 'static {
@@ -11,7 +11,7 @@ pub(crate) trait Backend: Sized + Send + Sync + 'static {
     /// Its column heading in the manual.
     #[cfg(feature = "redis")]
     const NAME: &'static str;
-    const DIFFERS: Differs;
+    const BEHAVIOUR: Behaviour;
 
     /// Starts the nodes and waits until they are connected and ready.
     async fn start(limits: Limits) -> Self;
@@ -20,7 +20,7 @@ pub(crate) trait Backend: Sized + Send + Sync + 'static {
     fn nodes(&self) -> Vec<Self::Presence>;
 
     /// A handle for each node, whose writes do not wait for replication.
-    fn hasty(&self) -> Vec<Self::Presence> {
+    fn unacknowledged(&self) -> Vec<Self::Presence> {
         self.nodes()
     }
 

@@ -5,10 +5,11 @@ use std::time::Duration;
 use headcount::{Ack, ClusterPresence, Config, Limits, Node, Presence};
 
 use crate::backend::Backend;
-use crate::differs::{
-    Acknowledges, Addresses, Counts, Differs, Exchanges, Homed, Owned, OwnedElements, Waits, Watches, Writes,
+use crate::behaviour::{
+    AckLevels, AtomicCommands, AtomicMode, Behaviour, BlockingPops, Increments, Owned, OwnedElements, PublishCount,
+    Watches, Writes,
 };
-use crate::stage::DEADLINE;
+use crate::fixture::TIMEOUT;
 use crate::wait::until;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -24,7 +25,7 @@ async fn start(name: &str, limits: &Limits, seeds: &[Node]) -> Node {
     config.detection_time = Duration::from_secs(5);
     config.limits = limits.clone();
     // Long timeouts, so that an overloaded test machine does not make a node skip a peer.
-    (config.limits.subscribe_wait, config.limits.home_wait) = (DEADLINE, DEADLINE);
+    (config.limits.subscribe_wait, config.limits.home_wait) = (TIMEOUT, TIMEOUT);
     let node = Node::builder(name).config(config).start().await.expect("a node starts");
     node.ready().await.expect("it is ready");
     node
@@ -35,18 +36,18 @@ impl Backend for Cluster {
 
     #[cfg(feature = "redis")]
     const NAME: &'static str = "cluster";
-    const DIFFERS: Differs = Differs {
+    const BEHAVIOUR: Behaviour = Behaviour {
         writes: Writes::Merged,
-        counts: Counts::AsSeen,
-        exchanges: Exchanges::AtHome,
-        waits: Waits::AtHomes,
-        homed: Homed::Counts,
-        acknowledges: Acknowledges::Peers,
-        addresses: Addresses::Subscriptions,
+        increments: Increments::LocalSum,
+        atomic_commands: AtomicCommands::AtHome,
+        blocking_pops: BlockingPops::AtHomes,
+        atomic_mode: AtomicMode::AtomicCounters,
+        ack_levels: AckLevels::Peers,
+        publish_count: PublishCount::Subscriptions,
         owned: Owned::HiddenThenDropped,
         owned_elements: OwnedElements::Yes,
         watches: Watches::Yes,
-        caps_memory: true,
+        limits_memory: true,
     };
 
     async fn start(limits: Limits) -> Self {
@@ -62,10 +63,10 @@ impl Backend for Cluster {
     fn nodes(&self) -> Vec<ClusterPresence> {
         // An explicit count, so that the write also waits for a node that is considered Down.
         let others = Ack::Peers(self.0.len() - 1);
-        self.0.iter().map(|node| node.presence().acknowledged(others, DEADLINE)).collect()
+        self.0.iter().map(|node| node.presence().acknowledged(others, TIMEOUT)).collect()
     }
 
-    fn hasty(&self) -> Vec<ClusterPresence> {
+    fn unacknowledged(&self) -> Vec<ClusterPresence> {
         self.0.iter().map(Node::presence).collect()
     }
 

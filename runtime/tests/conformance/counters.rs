@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use headcount::{Error, Presence};
 
 use crate::backend::Backend;
-use crate::differs::{Counts, Homed};
-use crate::stage::{Stage, some};
+use crate::behaviour::{AtomicMode, Increments};
+use crate::fixture::{Fixture, some};
 
 cases![
     an_increment_returns_the_new_value,
@@ -18,80 +18,80 @@ cases![
 ];
 
 async fn an_increment_returns_the_new_value<B: Backend>() {
-    let stage = Stage::<B>::start().await;
-    assert_eq!(stage.any().incr("n").await, Ok(1));
-    assert_eq!(stage.any().incrby("n", 41).await, Ok(42));
-    assert_eq!(stage.any().decr("n").await, Ok(41));
-    assert_eq!(stage.any().incrby("n", -100).await, Ok(-59));
-    assert_eq!(stage.any().incrby("n", 0).await, Ok(-59));
-    assert_eq!(stage.any().get("n").await, Ok(some("-59")));
-    assert_eq!(stage.any().incrby("zero", 0).await, Ok(0));
-    assert_eq!(stage.any().get("zero").await, Ok(some("0")), "the key now exists");
-    stage.any().set("text", "-7").await.unwrap();
-    assert_eq!(stage.any().decr("text").await, Ok(-8));
-    stage.any().del("n").await.unwrap();
-    assert_eq!(stage.any().decr("n").await, Ok(-1));
-    stage.any().set("n", "5").await.unwrap();
-    assert_eq!(stage.any().incr("n").await, Ok(6));
+    let fixture = Fixture::<B>::start().await;
+    assert_eq!(fixture.any().incr("n").await, Ok(1));
+    assert_eq!(fixture.any().incrby("n", 41).await, Ok(42));
+    assert_eq!(fixture.any().decr("n").await, Ok(41));
+    assert_eq!(fixture.any().incrby("n", -100).await, Ok(-59));
+    assert_eq!(fixture.any().incrby("n", 0).await, Ok(-59));
+    assert_eq!(fixture.any().get("n").await, Ok(some("-59")));
+    assert_eq!(fixture.any().incrby("zero", 0).await, Ok(0));
+    assert_eq!(fixture.any().get("zero").await, Ok(some("0")), "the key now exists");
+    fixture.any().set("text", "-7").await.unwrap();
+    assert_eq!(fixture.any().decr("text").await, Ok(-8));
+    fixture.any().del("n").await.unwrap();
+    assert_eq!(fixture.any().decr("n").await, Ok(-1));
+    fixture.any().set("n", "5").await.unwrap();
+    assert_eq!(fixture.any().incr("n").await, Ok(6));
 }
 
 async fn hash_fields_are_incremented_like_keys<B: Backend>() {
-    let stage = Stage::<B>::start().await;
-    assert_eq!(stage.any().hincrby("h", "f", 3).await, Ok(3));
-    assert_eq!(stage.any().hincrby("h", "f", -5).await, Ok(-2));
-    assert_eq!(stage.any().hincrbyex("h", "g", 7, 100).await, Ok(7));
-    assert_eq!(stage.any().hincrbyex("h", "g", 1, 100).await, Ok(8));
-    stage.any().hset("h", "text", "10").await.unwrap();
-    assert_eq!(stage.any().hincrby("h", "text", -1).await, Ok(9));
-    assert_eq!(stage.any().hget("h", "text").await, Ok(some("9")));
-    assert_eq!(stage.any().hincrby("h", b"\xff\0", 1).await, Ok(1));
-    assert_eq!(stage.any().hlen("h").await, Ok(4));
-    assert_eq!(stage.any().hdel("h", "f").await, Ok(1));
-    assert_eq!(stage.any().hincrby("h", "f", 1).await, Ok(1), "it restarts from zero");
+    let fixture = Fixture::<B>::start().await;
+    assert_eq!(fixture.any().hincrby("h", "f", 3).await, Ok(3));
+    assert_eq!(fixture.any().hincrby("h", "f", -5).await, Ok(-2));
+    assert_eq!(fixture.any().hincrbyex("h", "g", 7, 100).await, Ok(7));
+    assert_eq!(fixture.any().hincrbyex("h", "g", 1, 100).await, Ok(8));
+    fixture.any().hset("h", "text", "10").await.unwrap();
+    assert_eq!(fixture.any().hincrby("h", "text", -1).await, Ok(9));
+    assert_eq!(fixture.any().hget("h", "text").await, Ok(some("9")));
+    assert_eq!(fixture.any().hincrby("h", b"\xff\0", 1).await, Ok(1));
+    assert_eq!(fixture.any().hlen("h").await, Ok(4));
+    assert_eq!(fixture.any().hdel("h", "f").await, Ok(1));
+    assert_eq!(fixture.any().hincrby("h", "f", 1).await, Ok(1), "it restarts from zero");
 }
 
 async fn a_non_integer_cannot_be_incremented<B: Backend>() {
-    let stage = Stage::<B>::start().await;
+    let fixture = Fixture::<B>::start().await;
     for text in ["", " 1", "1 ", "+1", "01", "1.0", "x", "0x1", "-", "9223372036854775808", "-9223372036854775809"] {
-        stage.any().set("n", text).await.unwrap();
-        stage.any().hset("h", "f", text).await.unwrap();
-        assert_eq!(stage.any().incr("n").await, Err(Error::NotAnInteger), "{text:?}");
-        assert_eq!(stage.any().atomic().incrby("n", 1).await, Err(Error::NotAnInteger), "{text:?}");
-        assert_eq!(stage.any().hincrby("h", "f", 1).await, Err(Error::HashValueNotAnInteger), "{text:?}");
-        assert_eq!(stage.any().hincrbyex("h", "f", 1, 100).await, Err(Error::HashValueNotAnInteger), "{text:?}");
-        assert_eq!(stage.any().get("n").await.unwrap().unwrap(), text);
-        assert_eq!(stage.any().hget("h", "f").await.unwrap().unwrap(), text);
+        fixture.any().set("n", text).await.unwrap();
+        fixture.any().hset("h", "f", text).await.unwrap();
+        assert_eq!(fixture.any().incr("n").await, Err(Error::NotAnInteger), "{text:?}");
+        assert_eq!(fixture.any().atomic().incrby("n", 1).await, Err(Error::NotAnInteger), "{text:?}");
+        assert_eq!(fixture.any().hincrby("h", "f", 1).await, Err(Error::HashValueNotAnInteger), "{text:?}");
+        assert_eq!(fixture.any().hincrbyex("h", "f", 1, 100).await, Err(Error::HashValueNotAnInteger), "{text:?}");
+        assert_eq!(fixture.any().get("n").await.unwrap().unwrap(), text);
+        assert_eq!(fixture.any().hget("h", "f").await.unwrap().unwrap(), text);
     }
 }
 
 async fn an_overflow_is_refused_and_changes_nothing<B: Backend>() {
-    let stage = Stage::<B>::start().await;
+    let fixture = Fixture::<B>::start().await;
     for (start, over, back) in [(i64::MAX, 1, i64::MIN + 1), (i64::MIN, -1, i64::MAX)] {
-        stage.any().set("n", start.to_string()).await.unwrap();
-        stage.any().hset("h", "f", start.to_string()).await.unwrap();
+        fixture.any().set("n", start.to_string()).await.unwrap();
+        fixture.any().hset("h", "f", start.to_string()).await.unwrap();
         for by in [over, start] {
-            assert_eq!(stage.any().incrby("n", by).await, Err(Error::Overflow), "{start} {by}");
-            assert_eq!(stage.any().atomic().incrby("n", by).await, Err(Error::Overflow), "{start} {by}");
-            assert_eq!(stage.any().hincrby("h", "f", by).await, Err(Error::Overflow), "{start} {by}");
-            assert_eq!(stage.any().hincrbyex("h", "f", by, 9).await, Err(Error::Overflow), "{start} {by}");
+            assert_eq!(fixture.any().incrby("n", by).await, Err(Error::Overflow), "{start} {by}");
+            assert_eq!(fixture.any().atomic().incrby("n", by).await, Err(Error::Overflow), "{start} {by}");
+            assert_eq!(fixture.any().hincrby("h", "f", by).await, Err(Error::Overflow), "{start} {by}");
+            assert_eq!(fixture.any().hincrbyex("h", "f", by, 9).await, Err(Error::Overflow), "{start} {by}");
         }
-        assert_eq!(stage.any().get("n").await.unwrap().unwrap(), start.to_string());
-        assert_eq!(stage.any().incrby("n", back).await, Ok(start + back));
-        assert_eq!(stage.any().hincrby("h", "f", back).await, Ok(start + back));
+        assert_eq!(fixture.any().get("n").await.unwrap().unwrap(), start.to_string());
+        assert_eq!(fixture.any().incrby("n", back).await, Ok(start + back));
+        assert_eq!(fixture.any().hincrby("h", "f", back).await, Ok(start + back));
     }
-    assert_eq!(stage.any().incrby("counted", i64::MAX).await, Ok(i64::MAX));
-    assert_eq!(stage.any().incr("counted").await, Err(Error::Overflow));
-    assert_eq!(stage.any().decr("counted").await, Ok(i64::MAX - 1));
+    assert_eq!(fixture.any().incrby("counted", i64::MAX).await, Ok(i64::MAX));
+    assert_eq!(fixture.any().incr("counted").await, Err(Error::Overflow));
+    assert_eq!(fixture.any().decr("counted").await, Ok(i64::MAX - 1));
 }
 
-const EACH: i64 = 40;
+const INCREMENTS_PER_NODE: i64 = 40;
 
 /// Increments concurrently through all these handles, and returns all results.
-async fn count_at_once<P: Presence>(counting: impl IntoIterator<Item = P>) -> Vec<i64> {
+async fn increment_concurrently<P: Presence>(counting: impl IntoIterator<Item = P>) -> Vec<i64> {
     let counting = counting.into_iter().map(|presence| {
         tokio::spawn(async move {
             let mut sums = Vec::new();
-            for _ in 0..EACH {
+            for _ in 0..INCREMENTS_PER_NODE {
                 sums.push(presence.incr("n").await.unwrap());
                 presence.hincrby("h", "f", 2).await.unwrap();
             }
@@ -106,33 +106,35 @@ async fn count_at_once<P: Presence>(counting: impl IntoIterator<Item = P>) -> Ve
 }
 
 async fn no_concurrent_increment_is_lost<B: Backend>() {
-    let stage = Stage::<B>::start().await;
-    let sums = count_at_once(stage.backend.nodes()).await;
-    let total = EACH * stage.backend.nodes().len() as i64;
+    let fixture = Fixture::<B>::start().await;
+    let sums = increment_concurrently(fixture.backend.nodes()).await;
+    let total = INCREMENTS_PER_NODE * fixture.backend.nodes().len() as i64;
     let (n, twice) = (total.to_string(), (2 * total).to_string());
-    stage
-        .everywhere("all increments are applied", async |node| {
+    fixture
+        .until_on_all_nodes("all increments are applied", async |node| {
             node.get("n").await.unwrap().unwrap() == n && node.hget("h", "f").await.unwrap().unwrap() == twice
         })
         .await;
-    match B::DIFFERS.counts {
-        Counts::Unique => assert_eq!(sums.into_iter().collect::<BTreeSet<_>>(), (1..=total).collect()),
-        Counts::AsSeen => assert!(sums.iter().all(|sum| (1..=total).contains(sum))),
+    match B::BEHAVIOUR.increments {
+        Increments::Atomic => assert_eq!(sums.into_iter().collect::<BTreeSet<_>>(), (1..=total).collect()),
+        Increments::LocalSum => assert!(sums.iter().all(|sum| (1..=total).contains(sum))),
     }
 }
 
 async fn atomic_increments_return_unique_values<B: Backend>() {
-    let stage = Stage::<B>::start().await;
-    let sums = count_at_once(stage.backend.nodes().iter().map(Presence::atomic)).await;
+    let fixture = Fixture::<B>::start().await;
+    let sums = increment_concurrently(fixture.backend.nodes().iter().map(Presence::atomic)).await;
     let total = sums.len() as i64;
     assert_eq!(sums.into_iter().collect::<BTreeSet<_>>(), (1..=total).collect());
-    let before = stage.any().atomic().incr("n").await.unwrap();
+    let before = fixture.any().atomic().incr("n").await.unwrap();
     assert_eq!(before, total + 1);
-    let own = stage.any().owned().atomic();
-    match B::DIFFERS.homed {
-        Homed::Counts => assert_eq!(own.incr("n").await, Err(Error::HomedOwned), "it cannot also be owned"),
-        Homed::Nothing | Homed::NothingAsRedisIsOne => {}
+    let own = fixture.any().owned().atomic();
+    match B::BEHAVIOUR.atomic_mode {
+        AtomicMode::AtomicCounters => {
+            assert_eq!(own.incr("n").await, Err(Error::HomedOwned), "it cannot also be owned")
+        }
+        AtomicMode::NoEffect | AtomicMode::AlreadyAtomic => {}
     }
-    assert_eq!(stage.any().atomic().hincrbyex("x", "f", 2, 100).await, Ok(2));
-    assert_eq!(stage.any().atomic().decr("n").await.unwrap(), stage.any().incrby("n", 0).await.unwrap());
+    assert_eq!(fixture.any().atomic().hincrbyex("x", "f", 2, 100).await, Ok(2));
+    assert_eq!(fixture.any().atomic().decr("n").await.unwrap(), fixture.any().incrby("n", 0).await.unwrap());
 }

@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 use headcount::{Tracking, Watching};
 
 use crate::backend::Backend;
-use crate::differs::{Differs, Watches};
+use crate::behaviour::{Behaviour, Watches};
 
 /// The source text of all cases.
 const CASES: [&str; 12] = [
@@ -21,49 +21,59 @@ const CASES: [&str; 12] = [
     include_str!("strings.rs"),
     include_str!("topics.rs"),
     include_str!("types.rs"),
-    include_str!("words.rs"),
+    include_str!("parsed_commands.rs"),
 ];
 
 /// Errors that a command alone cannot trigger, and the files that test them instead.
-const ELSEWHERE: [(&str, &str); 5] = [
+const TESTED_ELSEWHERE: [(&str, &str); 5] = [
     ("ForeignType", include_str!("../redis/commands.rs")),
     ("NotConfirmed", include_str!("../nodes/acknowledgement.rs")),
-    ("TryAgain", include_str!("../nodes/homes.rs")),
-    ("OutcomeUnknown", include_str!("../../../presence-actor/src/core/tests/homed/views.rs")),
-    ("RefusedByHome", include_str!("../nodes/homes.rs")),
+    ("TryAgain", include_str!("../nodes/atomic.rs")),
+    ("OutcomeUnknown", include_str!("../../../presence-actor/src/core/tests/atomic/views.rs")),
+    ("RefusedByHome", include_str!("../nodes/atomic.rs")),
 ];
 
 /// A row of the manual's table: methods, and the description of each backend's support.
 struct Row {
     methods: &'static str,
     /// A qualifier, for methods that appear in several rows.
-    about: &'static str,
-    told: fn(&Differs) -> &'static str,
+    qualifier: &'static str,
+    cell: fn(&Behaviour) -> &'static str,
 }
 
-const fn row(methods: &'static str, told: fn(&Differs) -> &'static str) -> Row {
-    Row { methods, about: "", told }
+const fn row(methods: &'static str, cell: fn(&Behaviour) -> &'static str) -> Row {
+    Row { methods, qualifier: "", cell }
 }
 
 const TABLE: [Row; 14] = [
-    row("exists del expire persist ttl", |differs| differs.writes.told()),
-    row("set setex get", |differs| differs.writes.told()),
-    row("sadd srem smembers sismember scard sinter", |differs| differs.writes.told()),
-    row("hset hset_multiple hget hgetall hexists hdel hlen", |differs| differs.writes.told()),
-    row("rpush lpush llen lrange", |differs| differs.writes.told()),
-    row("incr decr incrby hincrby hincrbyex", |differs| differs.counts.told()),
-    row("homed", |differs| differs.homed.told()),
-    row("rpop lpop set_nx set_nx_ex getset compare_and_set compare_and_set_ex", |differs| differs.exchanges.told()),
-    row("brpop blpop", |differs| differs.waits.told()),
-    row("acknowledged", |differs| differs.acknowledges.told()),
+    row("exists del expire persist ttl", |behaviour| behaviour.writes.told()),
+    row("set setex get", |behaviour| behaviour.writes.told()),
+    row("sadd srem smembers sismember scard sinter", |behaviour| behaviour.writes.told()),
+    row("hset hset_multiple hget hgetall hexists hdel hlen", |behaviour| behaviour.writes.told()),
+    row("rpush lpush llen lrange", |behaviour| behaviour.writes.told()),
+    row("incr decr incrby hincrby hincrbyex", |behaviour| behaviour.increments.told()),
+    row("homed", |behaviour| behaviour.atomic_mode.told()),
+    row("rpop lpop set_nx set_nx_ex getset compare_and_set compare_and_set_ex", |behaviour| {
+        behaviour.atomic_commands.told()
+    }),
+    row("brpop blpop", |behaviour| behaviour.blocking_pops.told()),
+    row("acknowledged", |behaviour| behaviour.ack_levels.told()),
     row("subscribe psubscribe unsubscribe channels", |_| "yes"),
-    row("publish", |differs| differs.addresses.told()),
-    Row { methods: "owned session", about: "on strings, sets, hashes, counters", told: |differs| differs.owned.told() },
-    Row { methods: "owned session", about: "on elements of lists", told: |differs| differs.owned_elements.told() },
+    row("publish", |behaviour| behaviour.publish_count.told()),
+    Row {
+        methods: "owned session",
+        qualifier: "on strings, sets, hashes, counters",
+        cell: |behaviour| behaviour.owned.told(),
+    },
+    Row {
+        methods: "owned session",
+        qualifier: "on elements of lists",
+        cell: |behaviour| behaviour.owned_elements.told(),
+    },
 ];
 
 /// The row for methods outside the `Presence` trait.
-const BESIDES: Row = row("track watch", |differs| differs.watches.told());
+const WATCH_ROW: Row = row("track watch", |behaviour| behaviour.watches.told());
 
 /// The methods that a trait's source declares.
 fn methods(source: &str) -> BTreeSet<&str> {
@@ -104,7 +114,7 @@ fn every_error_is_in_a_case_or_tested_elsewhere() {
         let named = |text: &str| {
             text.match_indices(&name).any(|(at, _)| !text[at + name.len()..].starts_with(char::is_alphanumeric))
         };
-        let elsewhere = ELSEWHERE.iter().find(|(error, _)| *error == variant);
+        let elsewhere = TESTED_ELSEWHERE.iter().find(|(error, _)| *error == variant);
         match elsewhere {
             Some((_, test)) => assert!(named(test), "{name} is not tested where it is said to be"),
             None => assert!(CASES.iter().any(|cases| named(cases)), "{name} is in no case"),
@@ -114,16 +124,16 @@ fn every_error_is_in_a_case_or_tested_elsewhere() {
 
 #[test]
 fn every_method_has_a_row_in_the_table() {
-    let told: BTreeSet<&str> = TABLE.iter().flat_map(|row| row.methods.split(' ')).collect();
-    assert_eq!(told, trait_methods());
+    let documented: BTreeSet<&str> = TABLE.iter().flat_map(|row| row.methods.split(' ')).collect();
+    assert_eq!(documented, trait_methods());
 }
 
 /// Each backend's column heading and behaviour.
-fn backends() -> Vec<(&'static str, Differs)> {
+fn backends() -> Vec<(&'static str, Behaviour)> {
     let mut backends = Vec::new();
     macro_rules! column {
         ($module:ident, $backend:ty;) => {
-            backends.push((<$backend>::NAME, <$backend>::DIFFERS));
+            backends.push((<$backend>::NAME, <$backend>::BEHAVIOUR));
         };
     }
     backends! { column! {} }
@@ -137,33 +147,33 @@ fn the_manuals_table_matches_the_suite() {
     let names: Vec<&str> = backends.iter().map(|(name, _)| *name).collect();
     let head = format!("| method | {} |\n|---|{}\n", names.join(" | "), "---|".repeat(names.len()));
     let (_, table) = page.split_once(&head).unwrap_or_else(|| panic!("the page has no table with header\n{head}"));
-    let told: Vec<&str> = table.lines().take_while(|line| line.starts_with('|')).collect();
-    let rows = TABLE.iter().chain([&BESIDES]).map(|row| {
+    let documented: Vec<&str> = table.lines().take_while(|line| line.starts_with('|')).collect();
+    let rows = TABLE.iter().chain([&WATCH_ROW]).map(|row| {
         let methods: Vec<String> = row.methods.split(' ').map(|method| format!("`{method}`")).collect();
-        let cells: Vec<&str> = backends.iter().map(|(_, differs)| (row.told)(differs)).collect();
-        format!("| {} | {} |", [&methods.join(", "), row.about].join(" ").trim(), cells.join(" | "))
+        let cells: Vec<&str> = backends.iter().map(|(_, behaviour)| (row.cell)(behaviour)).collect();
+        format!("| {} | {} |", [&methods.join(", "), row.qualifier].join(" ").trim(), cells.join(" | "))
     });
-    assert_eq!(told, rows.collect::<Vec<String>>());
+    assert_eq!(documented, rows.collect::<Vec<String>>());
 }
 
 /// Detects whether a type has `track` and `watch`: if so, the inherent constant shadows the trait's.
-struct Watched<T>(PhantomData<T>);
+struct WatchProbe<T>(PhantomData<T>);
 
-trait IsNotWatched {
-    const ANSWER: Watches = Watches::NotThere;
+trait WatchFallback {
+    const SUPPORT: Watches = Watches::Unsupported;
 }
 
-impl<T> IsNotWatched for Watched<T> {}
+impl<T> WatchFallback for WatchProbe<T> {}
 
-impl<T: Tracking + Watching> Watched<T> {
-    const ANSWER: Watches = Watches::Yes;
+impl<T: Tracking + Watching> WatchProbe<T> {
+    const SUPPORT: Watches = Watches::Yes;
 }
 
 #[test]
 fn tracking_and_watching_are_implemented_as_the_table_says() {
     macro_rules! check {
         ($module:ident, $backend:ty;) => {
-            assert_eq!(Watched::<<$backend as Backend>::Presence>::ANSWER, <$backend>::DIFFERS.watches);
+            assert_eq!(WatchProbe::<<$backend as Backend>::Presence>::SUPPORT, <$backend>::BEHAVIOUR.watches);
         };
     }
     backends! { check! {} }

@@ -3,7 +3,7 @@
 use headcount::Presence;
 
 use crate::backend::Backend;
-use crate::stage::{Stage, some};
+use crate::fixture::{Fixture, some};
 
 cases![
     a_list_grows_and_shrinks_at_both_ends,
@@ -13,25 +13,25 @@ cases![
 ];
 
 async fn a_list_grows_and_shrinks_at_both_ends<B: Backend>() {
-    let stage = Stage::<B>::start().await;
-    assert_eq!((stage.any().llen("l").await, stage.any().lpop("l").await), (Ok(0), Ok(None)));
-    assert_eq!(stage.any().rpop("l").await, Ok(None));
-    assert_eq!(stage.any().rpush("l", ["c", "d"]).await, Ok(2));
-    assert_eq!(stage.any().lpush("l", ["b", "a"]).await, Ok(4), "the last argument is the head");
-    assert_eq!(stage.any().rpush("l", "e").await, Ok(5));
-    assert_eq!(stage.any().lrange("l", 0, -1).await.unwrap(), ["a", "b", "c", "d", "e"]);
-    assert_eq!((stage.any().lpop("l").await, stage.any().rpop("l").await), (Ok(some("a")), Ok(some("e"))));
-    assert_eq!(stage.any().llen("l").await, Ok(3));
+    let fixture = Fixture::<B>::start().await;
+    assert_eq!((fixture.any().llen("l").await, fixture.any().lpop("l").await), (Ok(0), Ok(None)));
+    assert_eq!(fixture.any().rpop("l").await, Ok(None));
+    assert_eq!(fixture.any().rpush("l", ["c", "d"]).await, Ok(2));
+    assert_eq!(fixture.any().lpush("l", ["b", "a"]).await, Ok(4), "the last argument is the head");
+    assert_eq!(fixture.any().rpush("l", "e").await, Ok(5));
+    assert_eq!(fixture.any().lrange("l", 0, -1).await.unwrap(), ["a", "b", "c", "d", "e"]);
+    assert_eq!((fixture.any().lpop("l").await, fixture.any().rpop("l").await), (Ok(some("a")), Ok(some("e"))));
+    assert_eq!(fixture.any().llen("l").await, Ok(3));
     for expected in ["b", "c", "d"] {
-        assert_eq!(stage.any().lpop("l").await, Ok(some(expected)));
+        assert_eq!(fixture.any().lpop("l").await, Ok(some(expected)));
     }
-    assert_eq!((stage.any().lpop("l").await, stage.any().exists("l").await), (Ok(None), Ok(0)));
-    assert_eq!(stage.any().hset("l", "f", "v").await, Ok(true), "the key is free for any type");
+    assert_eq!((fixture.any().lpop("l").await, fixture.any().exists("l").await), (Ok(None), Ok(0)));
+    assert_eq!(fixture.any().hset("l", "f", "v").await, Ok(true), "the key is free for any type");
 }
 
 async fn a_range_is_indexed_from_either_end_and_clamped<B: Backend>() {
-    let stage = Stage::<B>::start().await;
-    stage.any().rpush("l", ["a", "b", "c"]).await.unwrap();
+    let fixture = Fixture::<B>::start().await;
+    fixture.any().rpush("l", ["a", "b", "c"]).await.unwrap();
     for (start, stop, expected) in [
         (0, 0, "a"),
         (0, 1, "ab"),
@@ -47,27 +47,27 @@ async fn a_range_is_indexed_from_either_end_and_clamped<B: Backend>() {
         (i64::MIN, i64::MIN, ""),
         (i64::MAX, i64::MIN, ""),
     ] {
-        let range = stage.any().lrange("l", start, stop).await.unwrap();
+        let range = fixture.any().lrange("l", start, stop).await.unwrap();
         assert_eq!(range.concat(), expected.as_bytes(), "{start} {stop}");
     }
-    assert_eq!(stage.any().lrange("missing", 0, -1).await, Ok(vec![]));
+    assert_eq!(fixture.any().lrange("missing", 0, -1).await, Ok(vec![]));
 }
 
 async fn elements_are_binary_safe_and_may_repeat<B: Backend>() {
-    let stage = Stage::<B>::start().await;
+    let fixture = Fixture::<B>::start().await;
     let elements = [&b""[..], b"\0\xff", b"same", b"same", b""];
-    assert_eq!(stage.any().rpush(b"\xff", elements).await, Ok(5));
-    assert_eq!(stage.any().lrange(b"\xff", 0, -1).await.unwrap(), elements);
+    assert_eq!(fixture.any().rpush(b"\xff", elements).await, Ok(5));
+    assert_eq!(fixture.any().lrange(b"\xff", 0, -1).await.unwrap(), elements);
     for element in elements {
-        assert_eq!(stage.any().lpop(b"\xff").await.unwrap().unwrap(), element);
+        assert_eq!(fixture.any().lpop(b"\xff").await.unwrap().unwrap(), element);
     }
 }
 
 async fn concurrent_pops_return_each_element_once<B: Backend>() {
-    let stage = Stage::<B>::start().await;
+    let fixture = Fixture::<B>::start().await;
     let jobs: Vec<String> = (0..100).map(|job| format!("{job:02}")).collect();
-    stage.any().rpush("jobs", &jobs).await.unwrap();
-    let taking = [stage.any(), stage.any(), stage.any()].map(|presence| {
+    fixture.any().rpush("jobs", &jobs).await.unwrap();
+    let taking = [fixture.any(), fixture.any(), fixture.any()].map(|presence| {
         tokio::spawn(async move {
             let mut taken = Vec::new();
             loop {

@@ -6,8 +6,9 @@ use headcount::{Limits, LocalPresence};
 use headcount_cluster::SystemClock;
 
 use crate::backend::Backend;
-use crate::differs::{
-    Acknowledges, Addresses, Counts, Differs, Exchanges, Homed, Owned, OwnedElements, Waits, Watches, Writes,
+use crate::behaviour::{
+    AckLevels, AtomicCommands, AtomicMode, Behaviour, BlockingPops, Increments, Owned, OwnedElements, PublishCount,
+    Watches, Writes,
 };
 
 pub(crate) struct Local(LocalPresence);
@@ -17,22 +18,22 @@ impl Backend for Local {
 
     #[cfg(feature = "redis")]
     const NAME: &'static str = "Local";
-    const DIFFERS: Differs = Differs {
-        writes: Writes::InTurn,
-        counts: Counts::Unique,
-        exchanges: Exchanges::Unique,
-        waits: Waits::InPlace,
-        homed: Homed::Nothing,
-        acknowledges: Acknowledges::Nobody,
-        addresses: Addresses::Subscriptions,
-        owned: Owned::Alone,
+    const BEHAVIOUR: Behaviour = Behaviour {
+        writes: Writes::Serialized,
+        increments: Increments::Atomic,
+        atomic_commands: AtomicCommands::Native,
+        blocking_pops: BlockingPops::InProcess,
+        atomic_mode: AtomicMode::NoEffect,
+        ack_levels: AckLevels::NoReplicas,
+        publish_count: PublishCount::Subscriptions,
+        owned: Owned::SingleNode,
         owned_elements: OwnedElements::Yes,
         watches: Watches::Yes,
-        caps_memory: true,
+        limits_memory: true,
     };
 
     async fn start(limits: Limits) -> Self {
-        Self(LocalPresence::with(limits, Arc::new(SystemClock)))
+        Self(LocalPresence::with_limits(limits, Arc::new(SystemClock)))
     }
 
     fn nodes(&self) -> Vec<LocalPresence> {

@@ -2,7 +2,7 @@
 //!
 //! A case is written once, generic over the trait, and becomes a test for each backend. If a backend has several nodes,
 //! each command goes to a random one, and writes wait until all nodes have them. To add a backend, implement
-//! [`backend::Backend`] and add a line to `backends!`. Its documented differences ([`differs`]) drive both the cases
+//! [`backend::Backend`] and add a line to `backends!`. Its documented differences ([`behaviour`]) drive both the cases
 //! and the manual's table. `coverage` fails if a method or error of the trait appears in no case.
 
 #![allow(clippy::unwrap_used)] // The helpers are test code too.
@@ -36,8 +36,9 @@ macro_rules! tests_on {
 }
 
 mod backend;
+mod behaviour;
 mod cluster;
-mod differs;
+mod fixture;
 mod local;
 #[cfg(feature = "redis")]
 mod over_redis;
@@ -48,7 +49,6 @@ mod ports;
 #[allow(dead_code)] // the Redis backend's tests use more of it
 #[path = "../redis/server.rs"]
 mod server;
-mod stage;
 
 mod blocking_pops;
 mod counters;
@@ -57,11 +57,11 @@ mod keys;
 mod limits;
 mod lists;
 mod ownership;
+mod parsed_commands;
 mod sets;
 mod strings;
 mod topics;
 mod types;
-mod words;
 
 #[cfg(feature = "redis")]
 mod coverage;

@@ -3,8 +3,9 @@
 use headcount::{Limits, RedisPresence};
 
 use crate::backend::Backend;
-use crate::differs::{
-    Acknowledges, Addresses, Counts, Differs, Exchanges, Homed, Owned, OwnedElements, Waits, Watches, Writes,
+use crate::behaviour::{
+    AckLevels, AtomicCommands, AtomicMode, Behaviour, BlockingPops, Increments, Owned, OwnedElements, PublishCount,
+    Watches, Writes,
 };
 use crate::server::Server;
 
@@ -19,22 +20,22 @@ impl Backend for OverRedis {
     type Presence = RedisPresence;
 
     const NAME: &'static str = "Redis";
-    const DIFFERS: Differs = Differs {
-        writes: Writes::InTurn,
-        counts: Counts::Unique,
-        exchanges: Exchanges::Unique,
-        waits: Waits::OnConnections,
-        homed: Homed::NothingAsRedisIsOne,
-        acknowledges: Acknowledges::OnlyItself,
-        addresses: Addresses::Processes,
+    const BEHAVIOUR: Behaviour = Behaviour {
+        writes: Writes::Serialized,
+        increments: Increments::Atomic,
+        atomic_commands: AtomicCommands::Native,
+        blocking_pops: BlockingPops::OnConnections,
+        atomic_mode: AtomicMode::AlreadyAtomic,
+        ack_levels: AckLevels::LocalOnly,
+        publish_count: PublishCount::Processes,
         owned: Owned::Leased,
         owned_elements: OwnedElements::Refused,
-        watches: Watches::NotThere,
-        caps_memory: false,
+        watches: Watches::Unsupported,
+        limits_memory: false,
     };
 
     async fn start(limits: Limits) -> Self {
-        let (server, options) = Server::with_least_rights().await;
+        let (server, options) = Server::with_minimal_acl().await;
         let mut nodes = Vec::new();
         for name in NAMES {
             let node = options.clone().name(name).limits(limits.clone()).connect().await;

@@ -1,24 +1,24 @@
 //! Intentional differences from Redis: each row of the table in `docs/redis.md` is run on both.
 
-use crate::answer::Answer;
 use crate::local::Local;
-use crate::over_there::Redis;
+use crate::reference::Redis;
+use crate::reply::NormalisedReply;
 use crate::sequence::Step;
 
 /// Whether the two replies to the last step differ as the first row below documents: the sum of the increments may
 /// exceed 64 bits.
-pub(crate) fn is_told(steps: &[&Step], ours: &Answer, theirs: &Answer) -> bool {
-    let is_overflow = matches!(ours, Answer::Refused(kind) if kind.ends_with("would overflow"));
+pub(crate) fn is_documented(steps: &[&Step], ours: &NormalisedReply, theirs: &NormalisedReply) -> bool {
+    let is_overflow = matches!(ours, NormalisedReply::Error(kind) if kind.ends_with("would overflow"));
     let counted =
-        steps.iter().filter_map(|step| step.counts_by()).try_fold(0_i64, |all, by| all.checked_add(by.checked_abs()?));
-    is_overflow && matches!(theirs, Answer::Integer(_)) && counted.is_none()
+        steps.iter().filter_map(|step| step.increment()).try_fold(0_i64, |all, by| all.checked_add(by.checked_abs()?));
+    is_overflow && matches!(theirs, NormalisedReply::Integer(_)) && counted.is_none()
 }
 
 struct Difference {
     /// The text in the manual.
     command: &'static str,
-    here: &'static str,
-    there: &'static str,
+    headcount: &'static str,
+    redis: &'static str,
     /// The commands to run, and the last one's reply in headcount and in Redis.
     cases: &'static [(&'static [&'static str], &'static str, &'static str)],
 }
@@ -26,8 +26,8 @@ struct Difference {
 const DIFFERENCES: [Difference; 4] = [
     Difference {
         command: "one node's increments overflow 64 bits, although the total fits: `SET a -1`, `INCRBY a 9223372036854775807`, `INCRBY a 1`",
-        here: "`ERR increment or decrement would overflow`",
-        there: "succeeds",
+        headcount: "`ERR increment or decrement would overflow`",
+        redis: "succeeds",
         cases: &[
             (
                 &["SET a -1", "INCRBY a 9223372036854775807", "INCRBY a 1"],
@@ -43,8 +43,8 @@ const DIFFERENCES: [Difference; 4] = [
     },
     Difference {
         command: "an expiry time after the year 10,889",
-        here: "`ERR invalid expire time`",
-        there: "accepted",
+        headcount: "`ERR invalid expire time`",
+        redis: "accepted",
         cases: &[
             (&["SET a v EX 999999999999"], "ERR invalid expire time", "OK"),
             (&["SETEX a 999999999999 v"], "ERR invalid expire time", "OK"),
@@ -53,8 +53,8 @@ const DIFFERENCES: [Difference; 4] = [
     },
     Difference {
         command: "options that `Presence` does not have: `SET .. XX`, `EXPIRE .. NX`, `LPOP .. 2`",
-        here: "`ERR syntax error`, `ERR wrong number of arguments`",
-        there: "accepted",
+        headcount: "`ERR syntax error`, `ERR wrong number of arguments`",
+        redis: "accepted",
         cases: &[
             (&["SET a v XX"], "ERR syntax error", "nil"),
             (&["SET a v PX 5000"], "ERR syntax error", "OK"),
@@ -64,8 +64,8 @@ const DIFFERENCES: [Difference; 4] = [
     },
     Difference {
         command: "`HINCRBYEX` and `CHANNELS`",
-        here: "supported, as in Colyseus",
-        there: "`ERR unknown command`",
+        headcount: "supported, as in Colyseus",
+        redis: "`ERR unknown command`",
         cases: &[(&["HINCRBYEX a f 1 9"], "1", "ERR unknown command"), (&["CHANNELS"], "[]", "ERR unknown command")],
     },
 ];
@@ -73,14 +73,14 @@ const DIFFERENCES: [Difference; 4] = [
 #[test]
 fn each_difference_behaves_as_documented() {
     let redis = Redis::start();
-    for (steps, here, there) in DIFFERENCES.iter().flat_map(|difference| difference.cases) {
+    for (steps, expected_ours, expected_theirs) in DIFFERENCES.iter().flat_map(|difference| difference.cases) {
         let steps: Vec<Step> = steps.iter().copied().map(Step::command).collect();
         let mut local = Local::new();
-        let ours = steps.iter().map(|step| local.play(step)).last().unwrap();
-        let theirs = redis.play(&steps).pop().unwrap();
+        let ours = steps.iter().map(|step| local.execute(step)).last().unwrap();
+        let theirs = redis.execute(&steps).pop().unwrap();
         assert_eq!(
             (ours.to_string().as_str(), theirs.to_string().as_str()),
-            (*here, *there),
+            (*expected_ours, *expected_theirs),
             "{}",
             steps.last().unwrap()
         );
@@ -92,7 +92,7 @@ fn the_manual_lists_every_difference() {
     let page = include_str!("../../../docs/redis.md");
     let (_, table) =
         page.split_once("| case | API and console | Redis |\n|---|---|---|\n").expect("the page has the table");
-    let told: Vec<&str> = table.lines().take_while(|line| line.starts_with('|')).collect();
-    let known = DIFFERENCES.iter().map(|line| format!("| {} | {} | {} |", line.command, line.here, line.there));
-    assert_eq!(told, known.collect::<Vec<String>>());
+    let documented: Vec<&str> = table.lines().take_while(|line| line.starts_with('|')).collect();
+    let known = DIFFERENCES.iter().map(|line| format!("| {} | {} | {} |", line.command, line.headcount, line.redis));
+    assert_eq!(documented, known.collect::<Vec<String>>());
 }

@@ -7,13 +7,13 @@ use headcount::{Command, Limits, LocalPresence};
 use headcount_cluster::{WallClock, WallMs};
 use tokio::runtime::Runtime;
 
-use crate::answer::Answer;
+use crate::reply::NormalisedReply;
 use crate::sequence::Step;
 
 #[derive(Debug)]
-struct Clock(AtomicU64);
+struct ManualClock(AtomicU64);
 
-impl WallClock for Clock {
+impl WallClock for ManualClock {
     fn now(&self) -> WallMs {
         WallMs(self.0.load(Ordering::Relaxed))
     }
@@ -21,14 +21,14 @@ impl WallClock for Clock {
 
 pub(crate) struct Local {
     presence: LocalPresence,
-    clock: Arc<Clock>,
+    clock: Arc<ManualClock>,
     runtime: Runtime,
 }
 
 impl Local {
     pub(crate) fn new() -> Self {
-        let clock = Arc::new(Clock(AtomicU64::new(1_700_000_000_000)));
-        let presence = LocalPresence::with(Limits::default(), Arc::clone(&clock) as Arc<dyn WallClock>);
+        let clock = Arc::new(ManualClock(AtomicU64::new(1_700_000_000_000)));
+        let presence = LocalPresence::with_limits(Limits::default(), Arc::clone(&clock) as Arc<dyn WallClock>);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         Self { presence, clock, runtime: runtime.unwrap() }
     }
@@ -37,18 +37,18 @@ impl Local {
         &self.presence
     }
 
-    pub(crate) fn play(&mut self, step: &Step) -> Answer {
+    pub(crate) fn execute(&mut self, step: &Step) -> NormalisedReply {
         match step {
-            Step::Command(words) => {
-                let outcome = match Command::parse(words) {
+            Step::Command(args) => {
+                let outcome = match Command::parse(args) {
                     Ok(command) => self.runtime.block_on(command.execute(&self.presence)),
                     Err(error) => Err(error),
                 };
-                Answer::ours(step, outcome)
+                NormalisedReply::from_headcount(step, outcome)
             }
-            Step::Pass { seconds } => {
+            Step::AdvanceTime { seconds } => {
                 self.clock.0.fetch_add(seconds * 1_000, Ordering::Relaxed);
-                Answer::Nil
+                NormalisedReply::Nil
             }
         }
     }

@@ -7,15 +7,15 @@
 
 #![allow(clippy::unwrap_used)] // The helpers are test code too.
 
-mod answer;
 mod differences;
-#[cfg(feature = "resp")]
-mod door;
 mod local;
-mod over_there;
 mod patterns;
 #[path = "../../../cluster/tests/ports/mod.rs"]
 mod ports;
+#[cfg(feature = "resp")]
+mod redis_port;
+mod reference;
+mod reply;
 mod sequence;
 #[allow(dead_code)] // the Redis backend's tests use more of it
 #[path = "../redis/server.rs"]
@@ -23,9 +23,9 @@ mod server;
 
 use proptest::test_runner::{Config, TestCaseError, TestRunner};
 
-use crate::differences::is_told;
+use crate::differences::is_documented;
 use crate::local::Local;
-use crate::over_there::Redis;
+use crate::reference::Redis;
 use crate::sequence::{Sequence, Step, sequences};
 
 /// A runner for `cases` cases, unless `PROPTEST_CASES` overrides the number.
@@ -43,13 +43,13 @@ fn runner(cases: u32) -> TestRunner {
 fn local_presence_replies_like_redis() {
     let redis = Redis::start();
     let outcome = runner(2_000).run(&sequences(), |sequence: Sequence| {
-        let mut here = Local::new();
-        let theirs = redis.play(sequence.steps());
+        let mut local = Local::new();
+        let theirs = redis.execute(sequence.steps());
         let steps: Vec<&Step> = sequence.steps().collect();
         for (n, theirs) in theirs.into_iter().enumerate() {
             let step = steps[n];
-            let ours = here.play(step);
-            if is_told(&steps[..=n], &ours, &theirs) {
+            let ours = local.execute(step);
+            if is_documented(&steps[..=n], &ours, &theirs) {
                 return Ok(()); // The two states have diverged.
             }
             if ours != theirs {

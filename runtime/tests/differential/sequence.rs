@@ -8,13 +8,14 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 /// The number of steps in a sequence.
-const LENGTH: usize = 50;
+const SEQUENCE_LENGTH: usize = 50;
 
 const KEYS: [&[u8]; 4] = [b"a", b"b", b"c", b""];
 const VALUES: [&[u8]; 6] = [b"v", b"\xff\0", b"\r\n", b"a", b"b", b"0"];
 const NUMBERS: [&str; 4] = ["1", "-1", "0", "7"];
-const LARGE: [&str; 4] = ["9223372036854775807", "-9223372036854775808", "9223372036854775800", "-9223372036854775806"];
-const NO_NUMBERS: [&str; 9] = ["", "x", "+1", "01", " 1", "1.0", "-", "9223372036854775808", "-0"];
+const LARGE_NUMBERS: [&str; 4] =
+    ["9223372036854775807", "-9223372036854775808", "9223372036854775800", "-9223372036854775806"];
+const INVALID_NUMBERS: [&str; 9] = ["", "x", "+1", "01", " 1", "1.0", "-", "9223372036854775808", "-0"];
 const SECONDS: [&str; 8] = ["1", "2", "3", "100", "0", "-1", "9223372036854775807", "-9223372036854775808"];
 const TIMEOUTS: [&str; 6] = ["0.001", "0.002", "1e-3", "-1", "x", ""];
 
@@ -23,7 +24,7 @@ const TIMEOUTS: [&str; 6] = ["0.001", "0.002", "1e-3", "-1", "x", ""];
 pub(crate) enum Step {
     Command(Vec<Bytes>),
     /// Advances time.
-    Pass {
+    AdvanceTime {
         seconds: u64,
     },
 }
@@ -32,18 +33,18 @@ impl Step {
     /// The command's name.
     pub(crate) fn name(&self) -> String {
         match self {
-            Self::Command(words) => String::from_utf8_lossy(&words[0]).into_owned(),
-            Self::Pass { .. } => String::new(),
+            Self::Command(args) => String::from_utf8_lossy(&args[0]).into_owned(),
+            Self::AdvanceTime { .. } => String::new(),
         }
     }
 
     /// The amount of an increment or decrement command.
-    pub(crate) fn counts_by(&self) -> Option<i64> {
-        let Self::Command(words) = self else { return None };
+    pub(crate) fn increment(&self) -> Option<i64> {
+        let Self::Command(args) = self else { return None };
         let by = match self.name().as_str() {
             "INCR" | "DECR" => return Some(1),
-            "INCRBY" | "DECRBY" => words.get(2)?,
-            "HINCRBY" => words.get(3)?,
+            "INCRBY" | "DECRBY" => args.get(2)?,
+            "HINCRBY" => args.get(3)?,
             _ => return None,
         };
         std::str::from_utf8(by).ok()?.parse().ok()
@@ -57,12 +58,12 @@ impl Step {
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Command(words) => {
+            Self::Command(args) => {
                 let quoted =
                     |word: &Bytes| if word.is_empty() { "\"\"".into() } else { word.escape_ascii().to_string() };
-                f.write_str(&words.iter().map(quoted).collect::<Vec<String>>().join(" "))
+                f.write_str(&args.iter().map(quoted).collect::<Vec<String>>().join(" "))
             }
-            Self::Pass { seconds } => write!(f, "({seconds} s pass)"),
+            Self::AdvanceTime { seconds } => write!(f, "({seconds} s pass)"),
         }
     }
 }
@@ -70,78 +71,79 @@ impl fmt::Display for Step {
 /// Random steps, which shrinking may remove, followed by fixed reads of the final state.
 #[derive(Clone)]
 pub(crate) struct Sequence {
-    drawn: Vec<Option<Step>>,
-    last: Vec<Step>,
+    random: Vec<Option<Step>>,
+    final_reads: Vec<Step>,
 }
 
 impl Sequence {
     pub(crate) fn steps(&self) -> impl Iterator<Item = &Step> {
-        self.drawn.iter().flatten().chain(&self.last)
+        self.random.iter().flatten().chain(&self.final_reads)
     }
 }
 
 impl fmt::Debug for Sequence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.drawn.iter().flatten().try_for_each(|step| write!(f, "\n    {step}"))
+        self.random.iter().flatten().try_for_each(|step| write!(f, "\n    {step}"))
     }
 }
 
 /// Commands that read the complete state of every key.
-fn last() -> Vec<Step> {
-    let about = |key: &&'static [u8]| {
+fn final_reads() -> Vec<Step> {
+    let reads = |key: &&'static [u8]| {
         let key = Bytes::from_static(key);
         let plain = ["EXISTS", "TTL", "GET", "SMEMBERS", "HGETALL"];
         let mut steps: Vec<_> = plain.iter().map(|name| Step::Command(vec![(*name).into(), key.clone()])).collect();
         steps.push(Step::Command(vec!["LRANGE".into(), key, "0".into(), "-1".into()]));
         steps
     };
-    KEYS.iter().flat_map(about).collect()
+    KEYS.iter().flat_map(reads).collect()
 }
 
 pub(crate) fn sequences() -> impl Strategy<Value = Sequence> {
     // A step is almost always `Some`, and shrinks to `None`.
-    let drawn = prop::collection::vec(weighted(1.0 - f64::EPSILON, step()), LENGTH);
-    drawn.prop_map(|drawn| Sequence { drawn, last: last() })
+    let random = prop::collection::vec(weighted(1.0 - f64::EPSILON, step()), SEQUENCE_LENGTH);
+    random.prop_map(|random| Sequence { random, final_reads: final_reads() })
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let pass = (1_u64..4).prop_map(|seconds| Step::Pass { seconds });
+    let advance = (1_u64..4).prop_map(|seconds| Step::AdvanceTime { seconds });
     // Occasionally drops trailing arguments.
-    let cut = (command(), 1_usize..3).prop_map(|(mut words, cut)| {
-        words.truncate(words.len().saturating_sub(cut).max(1));
-        words
+    let cut = (command(), 1_usize..3).prop_map(|(mut args, cut)| {
+        args.truncate(args.len().saturating_sub(cut).max(1));
+        args
     });
     let commands = prop_oneof![30 => command(), 1 => cut];
-    prop_oneof![12 => commands.prop_map(Step::Command), 1 => pass]
+    prop_oneof![12 => commands.prop_map(Step::Command), 1 => advance]
 }
 
-fn word(text: impl AsRef<[u8]>) -> Bytes {
+fn arg(text: impl AsRef<[u8]>) -> Bytes {
     Bytes::copy_from_slice(text.as_ref())
 }
 
 fn key() -> impl Strategy<Value = Bytes> {
-    prop_oneof![6 => Just(KEYS[0]), 3 => Just(KEYS[1]), 1 => Just(KEYS[2]), 1 => Just(KEYS[3])].prop_map(word)
+    prop_oneof![6 => Just(KEYS[0]), 3 => Just(KEYS[1]), 1 => Just(KEYS[2]), 1 => Just(KEYS[3])].prop_map(arg)
 }
 
 fn number() -> impl Strategy<Value = Bytes> {
-    prop_oneof![16 => select(&NUMBERS[..]), 2 => select(&LARGE[..]), 1 => select(&NO_NUMBERS[..])].prop_map(word)
+    prop_oneof![16 => select(&NUMBERS[..]), 2 => select(&LARGE_NUMBERS[..]), 1 => select(&INVALID_NUMBERS[..])]
+        .prop_map(arg)
 }
 
 fn seconds() -> impl Strategy<Value = Bytes> {
-    prop_oneof![12 => select(&SECONDS[..]), 1 => select(&NO_NUMBERS[..])].prop_map(word)
+    prop_oneof![12 => select(&SECONDS[..]), 1 => select(&INVALID_NUMBERS[..])].prop_map(arg)
 }
 
 fn timeout() -> impl Strategy<Value = Bytes> {
-    prop_oneof![4 => Just(TIMEOUTS[0]), 1 => select(&TIMEOUTS[..])].prop_map(word)
+    prop_oneof![4 => Just(TIMEOUTS[0]), 1 => select(&TIMEOUTS[..])].prop_map(arg)
 }
 
 fn value() -> impl Strategy<Value = Bytes> {
-    let bytes = select(&VALUES[..]).prop_map(word);
-    prop_oneof![2 => bytes, 1 => number(), 1 => select(&NO_NUMBERS[..]).prop_map(word)]
+    let bytes = select(&VALUES[..]).prop_map(arg);
+    prop_oneof![2 => bytes, 1 => number(), 1 => select(&INVALID_NUMBERS[..]).prop_map(arg)]
 }
 
 fn position() -> impl Strategy<Value = Bytes> {
-    prop_oneof![6 => (-4_i64..5).prop_map(|at| word(at.to_string())), 1 => number()]
+    prop_oneof![6 => (-4_i64..5).prop_map(|at| arg(at.to_string())), 1 => number()]
 }
 
 fn several(what: impl Strategy<Value = Bytes>) -> impl Strategy<Value = Vec<Bytes>> {
@@ -153,27 +155,27 @@ macro_rules! words {
     ($name:literal $(, $part:expr)*) => {
         words!(@ $name, (), $($part,)*)
     };
-    (@ $name:literal, (),) => { Just(vec![word($name)]).boxed() };
+    (@ $name:literal, (),) => { Just(vec![arg($name)]).boxed() };
     (@ $name:literal, (), $($part:expr,)+) => {
-        [$($part.prop_map(Words::into_words).boxed()),+]
-            .prop_map(|parts| std::iter::once(word($name)).chain(parts.into_iter().flatten()).collect::<Vec<Bytes>>())
+        [$($part.prop_map(IntoArgs::into_args).boxed()),+]
+            .prop_map(|parts| std::iter::once(arg($name)).chain(parts.into_iter().flatten()).collect::<Vec<Bytes>>())
             .boxed()
     };
 }
 
 /// One argument or several.
-trait Words {
-    fn into_words(self) -> Vec<Bytes>;
+trait IntoArgs {
+    fn into_args(self) -> Vec<Bytes>;
 }
 
-impl Words for Bytes {
-    fn into_words(self) -> Vec<Bytes> {
+impl IntoArgs for Bytes {
+    fn into_args(self) -> Vec<Bytes> {
         vec![self]
     }
 }
 
-impl Words for Vec<Bytes> {
-    fn into_words(self) -> Vec<Bytes> {
+impl IntoArgs for Vec<Bytes> {
+    fn into_args(self) -> Vec<Bytes> {
         self
     }
 }
@@ -188,7 +190,7 @@ fn command() -> BoxedStrategy<Vec<Bytes>> {
         3 => sets(),
         4 => hashes(),
         4 => lists(),
-        4 => of_any_type(),
+        4 => generic_commands(),
     ]
     .boxed()
 }
@@ -253,7 +255,7 @@ fn lists() -> BoxedStrategy<Vec<Bytes>> {
     .boxed()
 }
 
-fn of_any_type() -> BoxedStrategy<Vec<Bytes>> {
+fn generic_commands() -> BoxedStrategy<Vec<Bytes>> {
     prop_oneof![
         3 => words!("DEL", several(key())),
         4 => words!("EXPIRE", key(), seconds()),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use headcount::{Config, DiskError, Error, Node, NodeBuilder, NodeError, Presence as _, SaveError, Ttl};
 
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Written by node `a` of the cluster `headcount` in version 1, with every kind of record. Never regenerate it.
 const VERSION_1: &[u8] = include_bytes!("data-version-1");
@@ -15,7 +15,7 @@ fn builder(name: &str, directory: &Path) -> NodeBuilder {
     Node::builder(name).listen("127.0.0.1:0").data_dir(directory)
 }
 
-async fn ready(builder: NodeBuilder) -> Node {
+async fn start_ready(builder: NodeBuilder) -> Node {
     let node = builder.start().await.unwrap();
     node.ready().await.unwrap();
     node
@@ -28,7 +28,7 @@ fn with_file(name: &str, file: &[u8]) -> tempfile::TempDir {
     directory
 }
 
-async fn refusal(name: &str, cluster: &str, file: &[u8]) -> DiskError {
+async fn start_error(name: &str, cluster: &str, file: &[u8]) -> DiskError {
     let directory = with_file(name, file);
     let started = builder(name, directory.path()).cluster(cluster).start().await;
     assert_eq!(fs::read(directory.path().join(name).join("data")).unwrap(), file, "the file is unchanged");
@@ -39,7 +39,7 @@ async fn refusal(name: &str, cluster: &str, file: &[u8]) -> DiskError {
 #[tokio::test]
 async fn a_version_1_file_loads_completely() {
     let directory = with_file("a", VERSION_1);
-    let node = ready(builder("a", directory.path())).await;
+    let node = start_ready(builder("a", directory.path())).await;
     let presence = node.presence();
     for from in ["snapshot", "journal"] {
         let key = |name: &str| format!("{from}:{name}");
@@ -58,7 +58,7 @@ async fn a_version_1_file_loads_completely() {
 async fn a_node_with_more_data_than_its_memory_limit_loads_its_file_and_joins() {
     const KEYS: usize = 10_000;
     let directory = tempfile::tempdir().unwrap();
-    let node = ready(builder("a", directory.path())).await;
+    let node = start_ready(builder("a", directory.path())).await;
     for key in 0..KEYS {
         node.presence().rpush(format!("list:{key}"), "element").await.unwrap();
     }
@@ -70,15 +70,15 @@ async fn a_node_with_more_data_than_its_memory_limit_loads_its_file_and_joins() 
         config.limits.max_memory_bytes = 1 << 20;
         NodeBuilder::from(config).listen("127.0.0.1:0").data_dir(directory.path())
     };
-    let a = ready(limited("a")).await;
-    let b = ready(limited("b").seeds([a.me().addr.to_string()])).await;
+    let a = start_ready(limited("a")).await;
+    let b = start_ready(limited("b").seeds([a.me().addr.to_string()])).await;
     for node in [&a, &b] {
         for key in 0..KEYS {
             assert_eq!(node.presence().llen(format!("list:{key}")).await.unwrap(), 1);
         }
         assert!(matches!(node.presence().set("k", "v").await, Err(Error::OutOfMemory { .. })));
     }
-    b.save(2, PATIENCE).await.unwrap();
+    b.save(2, TIMEOUT).await.unwrap();
     for key in 0..KEYS {
         b.presence().del(format!("list:{key}")).await.unwrap();
     }
@@ -87,30 +87,30 @@ async fn a_node_with_more_data_than_its_memory_limit_loads_its_file_and_joins() 
 
 #[tokio::test]
 async fn a_file_of_another_node_cluster_or_version_is_refused() {
-    assert!(matches!(refusal("b", "headcount", VERSION_1).await, DiskError::OtherNode { node, .. } if node == "a"));
-    assert!(matches!(refusal("a", "staging", VERSION_1).await, DiskError::OtherCluster { .. }));
+    assert!(matches!(start_error("b", "headcount", VERSION_1).await, DiskError::OtherNode { node, .. } if node == "a"));
+    assert!(matches!(start_error("a", "staging", VERSION_1).await, DiskError::OtherCluster { .. }));
     let later = [&VERSION_1[..16], &[9], &VERSION_1[17..]].concat();
-    assert!(matches!(refusal("a", "headcount", &later).await, DiskError::UnknownVersion { version: 9, .. }));
-    assert!(matches!(refusal("a", "headcount", b"").await, DiskError::Damaged { is_whole_before: false, .. }));
+    assert!(matches!(start_error("a", "headcount", &later).await, DiskError::UnknownVersion { version: 9, .. }));
+    assert!(matches!(start_error("a", "headcount", b"").await, DiskError::Damaged { is_whole_before: false, .. }));
 }
 
 #[tokio::test]
 async fn a_corrupt_file_opens_once_truncated_and_a_torn_tail_loses_only_the_tail() {
     let directory = tempfile::tempdir().unwrap();
-    let node = ready(builder("a", directory.path())).await;
+    let node = start_ready(builder("a", directory.path())).await;
     for value in ["first", "second", "third"] {
         node.presence().rpush("k", value).await.unwrap();
-        node.save(1, PATIENCE).await.unwrap();
+        node.save(1, TIMEOUT).await.unwrap();
     }
     let mut file = fs::read(directory.path().join("a/data")).unwrap();
     let second = file.windows(6).position(|bytes| bytes == b"second").unwrap();
     file[second] ^= 1;
-    let error = refusal("a", "headcount", &file).await;
+    let error = start_error("a", "headcount", &file).await;
     let DiskError::Damaged { at, is_whole_before: true, .. } = error else { panic!("{error}") };
     for length in [at, second] {
         let directory = with_file("a", &file[..length]);
         for elements in [2, 3] {
-            let node = ready(builder("a", directory.path())).await;
+            let node = start_ready(builder("a", directory.path())).await;
             assert_eq!(node.presence().rpush("k", "more").await.unwrap(), elements);
             node.leave().await;
         }
@@ -120,27 +120,27 @@ async fn a_corrupt_file_opens_once_truncated_and_a_torn_tail_loses_only_the_tail
 #[tokio::test]
 async fn a_directory_is_locked_by_one_node_which_recreates_a_removed_file() {
     let directory = tempfile::tempdir().unwrap();
-    let node = ready(builder("a", directory.path())).await;
+    let node = start_ready(builder("a", directory.path())).await;
     node.presence().incr("k").await.unwrap();
     let second = builder("a", directory.path()).start().await;
     assert!(matches!(second, Err(NodeError::Disk(DiskError::InUse { .. }))), "{second:?}");
     fs::remove_dir_all(directory.path().join("a")).unwrap();
     node.clone().leave().await;
-    assert_eq!(node.save(1, PATIENCE).await, Ok(()));
+    assert_eq!(node.save(1, TIMEOUT).await, Ok(()));
     assert!(directory.path().join("a/lock").exists());
-    assert_eq!(ready(builder("a", directory.path())).await.presence().incr("k").await, Ok(2));
+    assert_eq!(start_ready(builder("a", directory.path())).await.presence().incr("k").await, Ok(2));
 }
 
 #[tokio::test]
 async fn save_on_an_in_memory_node_waits_for_a_persistent_node() {
     let directory = tempfile::tempdir().unwrap();
-    let keeper = ready(builder("a", directory.path())).await;
-    let game = ready(Node::builder("game").listen("127.0.0.1:0").seeds([keeper.me().addr.to_string()])).await;
+    let persistent = start_ready(builder("a", directory.path())).await;
+    let game = start_ready(Node::builder("game").listen("127.0.0.1:0").seeds([persistent.me().addr.to_string()])).await;
     game.presence().incr("k").await.unwrap();
-    game.save(1, PATIENCE).await.unwrap();
+    game.save(1, TIMEOUT).await.unwrap();
     let backup = with_file("a", &fs::read(directory.path().join("a/data")).unwrap());
-    assert_eq!(game.save(2, PATIENCE).await, Err(SaveError::TooFewDisks { wanted: 2, found: 1 }));
-    assert_eq!(ready(builder("a", backup.path())).await.presence().incr("k").await, Ok(2));
+    assert_eq!(game.save(2, TIMEOUT).await, Err(SaveError::TooFewDisks { wanted: 2, found: 1 }));
+    assert_eq!(start_ready(builder("a", backup.path())).await.presence().incr("k").await, Ok(2));
 }
 
 #[tokio::test]

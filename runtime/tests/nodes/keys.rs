@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use headcount::{ClusterKey, Config, Emitter, Event, Node, Presence};
 
-const DEADLINE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
-fn write(file: &Path, keys: &[&ClusterKey]) {
+fn write_keys(file: &Path, keys: &[&ClusterKey]) {
     let lines: Vec<String> = keys.iter().map(|key| key.to_base64()).collect();
     // Replaces the file atomically, so that no node reads a partial one.
     let other = file.with_extension("new");
@@ -16,16 +16,16 @@ fn write(file: &Path, keys: &[&ClusterKey]) {
 }
 
 /// Waits until every node accepts, or every node refuses, a client with this key.
-async fn until_taken(nodes: &[Node], key: &ClusterKey, is_taken: bool) {
+async fn until_accepted(nodes: &[Node], key: &ClusterKey, is_accepted: bool) {
     for node in nodes {
         let settled = async {
             while Emitter::connect_with_key("headcount", key.clone(), node.me().addr.to_string()).await.is_ok()
-                != is_taken
+                != is_accepted
             {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
         };
-        tokio::time::timeout(DEADLINE, settled).await.expect("the node reloads its keys");
+        tokio::time::timeout(TIMEOUT, settled).await.expect("the node reloads its keys");
     }
 }
 
@@ -34,7 +34,7 @@ async fn key_rotation_under_load_loses_no_message() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("keys");
     let (old, new) = (ClusterKey::generate(), ClusterKey::generate());
-    write(&file, &[&old]);
+    write_keys(&file, &[&old]);
     let mut nodes: Vec<Node> = Vec::new();
     for name in ["a", "b", "c", "d", "e"] {
         let mut config = Config::default();
@@ -44,10 +44,10 @@ async fn key_rotation_under_load_loses_no_message() {
         node.ready().await.unwrap();
         nodes.push(node);
     }
-    let mut heard = nodes[4].presence().subscribe("ticks").await.unwrap();
-    let hearing = tokio::spawn(async move {
+    let mut received = nodes[4].presence().subscribe("ticks").await.unwrap();
+    let subscriber = tokio::spawn(async move {
         for expected in 0_u32.. {
-            match heard.recv().await {
+            match received.recv().await {
                 Some(Event::Message { payload, .. }) if payload == "end" => return expected,
                 Some(Event::Message { payload, .. }) if payload == expected.to_string() => {}
                 other => panic!("{other:?} instead of {expected}"),
@@ -68,15 +68,15 @@ async fn key_rotation_under_load_loses_no_message() {
             published
         }
     });
-    write(&file, &[&old, &new]);
-    until_taken(&nodes, &new, true).await;
-    write(&file, &[&new, &old]);
-    write(&file, &[&new]);
-    until_taken(&nodes, &old, false).await;
+    write_keys(&file, &[&old, &new]);
+    until_accepted(&nodes, &new, true).await;
+    write_keys(&file, &[&new, &old]);
+    write_keys(&file, &[&new]);
+    until_accepted(&nodes, &old, false).await;
     stop.send(true).unwrap();
     let published = publishing.await.unwrap();
     nodes[0].presence().publish("ticks", "end").await.unwrap();
-    let heard = tokio::time::timeout(DEADLINE, hearing).await.expect("all messages arrive").unwrap();
-    assert_eq!(heard, published);
+    let received = tokio::time::timeout(TIMEOUT, subscriber).await.expect("all messages arrive").unwrap();
+    assert_eq!(received, published);
     assert_eq!(nodes[0].members().current().len(), 5);
 }

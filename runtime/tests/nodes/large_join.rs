@@ -7,20 +7,20 @@ use headcount_cluster::World;
 
 #[tokio::test]
 async fn other_tasks_run_between_the_slices_of_a_snapshot() {
-    const ROWS: usize = 50_000;
+    const ENTRIES: usize = 50_000;
     let old = Node::builder("old").listen("127.0.0.1:0").start().await.unwrap();
-    for row in 0..ROWS {
-        old.presence().sadd("players", row.to_string()).await.unwrap();
+    for entry in 0..ENTRIES {
+        old.presence().sadd("players", entry.to_string()).await.unwrap();
     }
     let joiner = Node::builder("joiner").listen("127.0.0.1:0").seeds([old.me().addr.to_string()]);
     let mut seen = BTreeSet::new();
-    let looking = async {
+    let observing = async {
         let joiner = joiner.start_on(World::real()).await.unwrap();
-        while seen.last() != Some(&ROWS) {
+        while seen.last() != Some(&ENTRIES) {
             seen.insert(joiner.stats().presence.rows);
             tokio::task::yield_now().await;
         }
     };
-    tokio::task::LocalSet::new().run_until(looking).await;
+    tokio::task::LocalSet::new().run_until(observing).await;
     assert!(seen.len() > 20, "{seen:?}");
 }

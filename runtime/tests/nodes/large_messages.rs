@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount::{Asked, ClusterKey, Emitter, Event, Limits, Node, Presence as _, SocketEvent};
 
-const DEADLINE: Duration = Duration::from_mins(2);
+const TIMEOUT: Duration = Duration::from_mins(2);
 
 async fn nodes(key: Option<ClusterKey>) -> [Node; 2] {
     let first = Node::builder("n0").listen("127.0.0.1:0").keys(key.clone()).start().await.unwrap();
@@ -16,8 +16,8 @@ async fn nodes(key: Option<ClusterKey>) -> [Node; 2] {
     [first, second]
 }
 
-async fn in_time<T>(what: impl Future<Output = T>) -> T {
-    tokio::time::timeout(DEADLINE, what).await.expect("in time")
+async fn with_timeout<T>(future: impl Future<Output = T>) -> T {
+    tokio::time::timeout(TIMEOUT, future).await.expect("in time")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -27,9 +27,11 @@ async fn the_longest_message_reaches_other_nodes_and_longer_ones_are_refused() {
     for key in [None, Some(ClusterKey::generate())] {
         let [a, b] = nodes(key).await;
         let topic = "t".repeat(Limits::default().max_topic_bytes);
-        let mut heard = b.presence().subscribe(&topic).await.unwrap();
+        let mut subscription = b.presence().subscribe(&topic).await.unwrap();
         assert_eq!(a.presence().publish(&topic, &large).await, Ok(1));
-        let Some(Event::Message { payload, .. }) = in_time(heard.recv()).await else { panic!("a message comes") };
+        let Some(Event::Message { payload, .. }) = with_timeout(subscription.recv()).await else {
+            panic!("a message comes")
+        };
         assert!(payload == large);
         assert!(a.presence().publish(&topic, [&large[..], b"+"].concat()).await.is_err());
         assert!(a.presence().publish(format!("{topic}+"), "").await.is_err());
@@ -39,10 +41,10 @@ async fn the_longest_message_reaches_other_nodes_and_longer_ones_are_refused() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_longest_request_and_its_reply_travel_beside_small_ones() {
     let [a, b] = nodes(None).await;
-    let _serving = b.requests().serve_bytes("echo", async |asked: Asked<Bytes>| asked.value).await.unwrap();
-    let _small = b.requests().serve_bytes("small", async |asked: Asked<Bytes>| asked.value).await.unwrap();
+    let _serving = b.requests().serve_bytes("echo", async |request: Asked<Bytes>| request.value).await.unwrap();
+    let _small = b.requests().serve_bytes("small", async |request: Asked<Bytes>| request.value).await.unwrap();
     let large = Bytes::from(vec![7; Limits::default().max_message_bytes]);
-    let requests = a.requests().timeout(DEADLINE);
+    let requests = a.requests().timeout(TIMEOUT);
     let echo = requests.ask_bytes("n1", "echo", large.clone());
     let small = async {
         for _ in 0..100 {
@@ -59,8 +61,8 @@ async fn the_longest_packet_reaches_sockets_from_any_node_and_from_an_emitter() 
     let mut alice = b.rooms("/").await.unwrap().connect("alice", "").await.unwrap();
     let large = Bytes::from(vec![7; Limits::default().max_message_bytes]);
     let rooms = a.rooms("/").await.unwrap();
-    let emitter = Emitter::connect([a.me().addr.to_string()]).await.unwrap().timeout(DEADLINE);
-    in_time(async {
+    let emitter = Emitter::connect([a.me().addr.to_string()]).await.unwrap().timeout(TIMEOUT);
+    with_timeout(async {
         while rooms.sockets("alice").await.unwrap().is_empty() {
             tokio::task::yield_now().await;
         }
@@ -72,7 +74,7 @@ async fn the_longest_packet_reaches_sockets_from_any_node_and_from_an_emitter() 
         } else {
             rooms.all().broadcast(large.clone()).await.unwrap();
         }
-        let Some(SocketEvent::Packet(packet)) = in_time(alice.recv()).await else { panic!("a packet comes") };
+        let Some(SocketEvent::Packet(packet)) = with_timeout(alice.recv()).await else { panic!("a packet comes") };
         assert!(packet.payload == large);
     }
 }

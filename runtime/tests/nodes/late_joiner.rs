@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use headcount::{Config, Node, Presence};
 
-const ROWS: usize = 200_000;
-const DEADLINE: Duration = Duration::from_mins(2);
+const ENTRIES: usize = 200_000;
+const TIMEOUT: Duration = Duration::from_mins(2);
 
 /// A node that keeps so little history that a joiner needs a snapshot.
 async fn start(name: &str, seeds: &[&Node]) -> Node {
@@ -17,13 +17,13 @@ async fn start(name: &str, seeds: &[&Node]) -> Node {
     Node::builder(name).config(config).start().await.expect("a node starts")
 }
 
-async fn agree(nodes: &[&Node]) {
+async fn wait_for_convergence(nodes: &[&Node]) {
     let agreed = async {
         while nodes.windows(2).any(|pair| pair[0].digest() != pair[1].digest()) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(DEADLINE, agreed).await.expect("the digests converge");
+    tokio::time::timeout(TIMEOUT, agreed).await.expect("the digests converge");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -33,12 +33,12 @@ async fn a_late_joiner_gets_an_exact_copy_of_200_000_entries_while_peers_serve()
     let b = start("b", &[&a]).await;
     b.ready().await.unwrap();
     let (on_a, on_b) = (a.presence(), b.presence());
-    for n in 0..ROWS / 2 {
+    for n in 0..ENTRIES / 2 {
         on_a.sadd(format!("lobby-{}", n % 100), n.to_string()).await.unwrap();
         on_b.hset("rooms", n.to_string(), "{}").await.unwrap();
     }
-    agree(&[&a, &b]).await;
-    assert_eq!(a.stats().presence.rows, ROWS);
+    wait_for_convergence(&[&a, &b]).await;
+    assert_eq!(a.stats().presence.rows, ENTRIES);
 
     let c = start("c", &[&a, &b]).await;
     let ready = c.ready();
@@ -54,22 +54,18 @@ async fn a_late_joiner_gets_an_exact_copy_of_200_000_entries_while_peers_serve()
             // Both serving nodes keep reading and writing, and see their own writes.
             assert_eq!(on_a.incr("answered").await.unwrap(), i64::from(answered) + 1);
             assert_eq!(on_b.hget("rooms", "7").await.unwrap().as_deref(), Some(&b"{}"[..]));
-            assert_eq!(on_b.scard("lobby-1").await.unwrap(), ROWS / 200);
+            assert_eq!(on_b.scard("lobby-1").await.unwrap(), ENTRIES / 200);
             answered += 1;
         }
     };
-    let ready = tokio::time::timeout(DEADLINE, caught_up).await.expect("the joiner catches up").unwrap();
+    let ready = tokio::time::timeout(TIMEOUT, caught_up).await.expect("the joiner catches up").unwrap();
     assert!(matches!(ready.how, headcount::ReadyBy::Synchronised { .. }), "{ready}");
     assert!(answered > 0);
-    assert_eq!(
-        c.presence().scard("lobby-1").await.unwrap(),
-        ROWS / 200,
-        "a ready node has the cluster's data"
-    );
-    assert_eq!(c.presence().hlen("rooms").await.unwrap(), ROWS / 2);
-    agree(&[&a, &b, &c]).await;
+    assert_eq!(c.presence().scard("lobby-1").await.unwrap(), ENTRIES / 200, "a ready node has the cluster's data");
+    assert_eq!(c.presence().hlen("rooms").await.unwrap(), ENTRIES / 2);
+    wait_for_convergence(&[&a, &b, &c]).await;
     let stats = c.stats().presence;
-    assert_eq!((stats.rows, stats.snapshots_loaded), (ROWS + 1, 1));
+    assert_eq!((stats.rows, stats.snapshots_loaded), (ENTRIES + 1, 1));
     let served = [&a, &b].map(|node| node.stats().presence.snapshot_bytes_served);
-    assert!(served.iter().sum::<u64>() > ROWS as u64, "it came as a snapshot: {served:?}");
+    assert!(served.iter().sum::<u64>() > ENTRIES as u64, "it came as a snapshot: {served:?}");
 }

@@ -3,14 +3,14 @@
 #![allow(clippy::unwrap_used)] // The helpers are test code too.
 
 mod acknowledgement;
+mod atomic;
 mod busy;
+mod early_drop;
 mod files;
 mod former_names;
-mod homes;
 mod keys;
 mod large_join;
 mod large_messages;
 mod late_joiner;
 mod members;
-mod short_lives;
 mod tracking;

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use headcount::{MemberState, Members, Node};
 
-const DEADLINE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 async fn next(members: &mut Members) -> Option<(String, MemberState)> {
-    let event = tokio::time::timeout(DEADLINE, members.recv()).await.expect("a member event arrives");
+    let event = tokio::time::timeout(TIMEOUT, members.recv()).await.expect("a member event arrives");
     event.map(|event| (event.member.node.to_string(), event.state))
 }
 

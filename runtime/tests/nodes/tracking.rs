@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use headcount::{ChangeKind, Diff, Node, NodeId, Presence, PresenceDiffs, Tracking, WatchEvent, Watching};
 
-const DEADLINE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 async fn start(name: &str, seeds: &[&Node]) -> Node {
     let seeds: Vec<String> = seeds.iter().map(|seed| seed.me().addr.to_string()).collect();
@@ -14,7 +14,7 @@ async fn start(name: &str, seeds: &[&Node]) -> Node {
 }
 
 async fn next(room: &mut PresenceDiffs) -> Diff {
-    tokio::time::timeout(DEADLINE, room.recv()).await.expect("an event arrives").expect("the node runs")
+    tokio::time::timeout(TIMEOUT, room.recv()).await.expect("an event arrives").expect("the node runs")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -40,14 +40,14 @@ async fn a_change_has_its_node_as_author_and_an_expiry_has_none() {
     let b = start("b", &[&a]).await;
     let mut watch = a.presence().watch("k").await.unwrap();
     b.presence().setex("k", "v", 1).await.unwrap();
-    let mut heard = Vec::new();
-    while heard.len() < 3 {
-        let event = tokio::time::timeout(DEADLINE, watch.recv()).await.expect("an event arrives");
+    let mut received = Vec::new();
+    while received.len() < 3 {
+        let event = tokio::time::timeout(TIMEOUT, watch.recv()).await.expect("an event arrives");
         let Some(WatchEvent::Change(change)) = event else { panic!("{event:?}") };
-        heard.push((change.kind, change.author.and_then(|author| author.node)));
+        received.push((change.kind, change.author.and_then(|author| author.node)));
     }
     let by_b = Some(NodeId::new("b").unwrap());
-    assert_eq!(heard, [(ChangeKind::Set, by_b.clone()), (ChangeKind::Deadline, by_b), (ChangeKind::Expired, None)]);
+    assert_eq!(received, [(ChangeKind::Set, by_b.clone()), (ChangeKind::Deadline, by_b), (ChangeKind::Expired, None)]);
     assert_eq!(a.stats().presence.watches, 1);
     a.leave().await;
     assert_eq!(watch.recv().await, None, "it ends with its node");

@@ -22,15 +22,15 @@ async fn a_foreign_key_type_is_named_in_the_error() {
 async fn other_clients_see_plain_keys_and_a_prefix_isolates_deployments() {
     let server = Server::start().await;
     let plain = server.presence("a").await;
-    let apart = server.options().key_prefix("eu[1]:").connect().await.unwrap();
+    let prefixed = server.options().key_prefix("eu[1]:").connect().await.unwrap();
     plain.hset("roomcaches", "r1", "{}").await.unwrap();
     server.other(&["SADD", "lobby", "alice"]).await;
     assert_eq!(plain.smembers("lobby").await.unwrap(), ["alice"]);
     assert_eq!(server.other(&["HGET", "roomcaches", "r1"]).await, redis::Value::BulkString(b"{}".to_vec()));
-    assert_eq!(apart.exists(["lobby", "roomcaches"]).await, Ok(0));
-    let mut all = apart.psubscribe("c*").await.unwrap();
-    let mut there = plain.subscribe("chat").await.unwrap();
-    apart.publish("chat", "hello").await.unwrap();
+    assert_eq!(prefixed.exists(["lobby", "roomcaches"]).await, Ok(0));
+    let mut all = prefixed.psubscribe("c*").await.unwrap();
+    let mut unprefixed = plain.subscribe("chat").await.unwrap();
+    prefixed.publish("chat", "hello").await.unwrap();
     plain.publish("chat", "elsewhere").await.unwrap();
     let event = |pattern: Option<&'static str>, payload: &'static str| Event::Message {
         topic: "chat".into(),
@@ -38,11 +38,11 @@ async fn other_clients_see_plain_keys_and_a_prefix_isolates_deployments() {
         payload: payload.into(),
     };
     assert_eq!(next(&mut all).await, Some(event(Some("c*"), "hello")));
-    assert_eq!(next(&mut there).await, Some(event(None, "elsewhere")));
-    let _own = apart.subscribe("chat").await.unwrap();
-    assert_eq!(apart.channels(None).await.unwrap(), ["chat"]);
-    apart.rpush("jobs", "one").await.unwrap();
-    assert_eq!(apart.blpop("jobs", DEADLINE).await, Ok(Some(("jobs".into(), "one".into()))));
+    assert_eq!(next(&mut unprefixed).await, Some(event(None, "elsewhere")));
+    let _own = prefixed.subscribe("chat").await.unwrap();
+    assert_eq!(prefixed.channels(None).await.unwrap(), ["chat"]);
+    prefixed.rpush("jobs", "one").await.unwrap();
+    assert_eq!(prefixed.blpop("jobs", DEADLINE).await, Ok(Some(("jobs".into(), "one".into()))));
     assert_eq!(server.other(&["EXISTS", "eu[1]:jobs"]).await, redis::Value::Int(0));
 }
 
@@ -55,9 +55,9 @@ async fn connects_by_unix_socket_database_number_and_supplied_clients() {
     let clients = RedisClients { publish: client.clone(), subscribe: client.clone(), data: client };
     let supplied = RedisPresence::builder().clients(clients).connect().await.unwrap();
     assert_eq!(supplied.get("k").await.unwrap().unwrap(), "in 3");
-    let mut heard = by_socket.subscribe("t").await.unwrap();
+    let mut subscription = by_socket.subscribe("t").await.unwrap();
     assert_eq!(supplied.publish("t", "m").await, Ok(1));
-    assert!(next(&mut heard).await.is_some());
+    assert!(next(&mut subscription).await.is_some());
     assert_eq!(server.presence("a").await.get("k").await, Ok(None), "another database");
 }
 
@@ -129,9 +129,9 @@ async fn every_reply_type_is_parsed_in_resp2_and_resp3() {
         assert_eq!(redis.hgetall("hash").await.unwrap(), [("field".into(), "value".into())]);
         assert_eq!(redis.get("nothing").await, Ok(None));
         assert_eq!(redis.sismember("set", "a").await, Ok(true));
-        let mut heard = redis.psubscribe("t*").await.unwrap();
+        let mut subscription = redis.psubscribe("t*").await.unwrap();
         redis.publish("topic", "m").await.unwrap();
-        assert!(matches!(next(&mut heard).await, Some(Event::Message { payload, .. }) if payload == "m"));
+        assert!(matches!(next(&mut subscription).await, Some(Event::Message { payload, .. }) if payload == "m"));
         redis.rpush("jobs", "one").await.unwrap();
         assert_eq!(redis.blpop("jobs", DEADLINE).await, Ok(Some(("jobs".into(), "one".into()))));
         let copy = LocalPresence::new();

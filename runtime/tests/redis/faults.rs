@@ -37,7 +37,7 @@ async fn wait_for_redis_connects_when_redis_starts() {
     let waiting = RedisPresence::builder().host("127.0.0.1", port).wait_for_redis(DEADLINE).connect();
     let waiting = tokio::spawn(waiting);
     tokio::task::yield_now().await;
-    let _server = Server::start_silent(port, &[]);
+    let _server = Server::start_without_waiting(port, &[]);
     let presence = waiting.await.unwrap().unwrap();
     assert_eq!(presence.incr("n").await, Ok(1));
 }
@@ -79,7 +79,7 @@ async fn owned_entries_and_subscriptions_are_restored_after_an_empty_restart() {
     for by in [1, -1].repeat(100) {
         a.owned().incrby("players", by).await.unwrap(); // the empty Redis will count its moments from far below
     }
-    let mut heard = b.subscribe("t").await.unwrap();
+    let mut received = b.subscribe("t").await.unwrap();
     let mut by_pattern = b.psubscribe("t*").await.unwrap();
     let load = tokio::spawn({
         let a = a.clone();
@@ -87,12 +87,12 @@ async fn owned_entries_and_subscriptions_are_restored_after_an_empty_restart() {
             let mut failed = 0;
             loop {
                 let begun = Instant::now();
-                let asked = match a.get("stop").await {
-                    Ok(Some(said)) if said == "now" => break,
+                let result = match a.get("stop").await {
+                    Ok(Some(value)) if value == "now" => break,
                     Ok(_) => a.hset("load", "f", "v").await.map(drop),
                     Err(error) => Err(error),
                 };
-                if let Err(error) = asked {
+                if let Err(error) = result {
                     failed += 1;
                     let (waited, message) = (begun.elapsed(), message(error));
                     assert!(message.contains("lost") || message.contains("no connection"), "{message}");
@@ -106,7 +106,7 @@ async fn owned_entries_and_subscriptions_are_restored_after_an_empty_restart() {
     server.kill();
     let gone = a.set("k", "v").await;
     assert!(matches!(gone, Err(Error::Backend { .. })), "{gone:?}");
-    server.start_again().await;
+    server.restart().await;
     until("owned entries are restored", || async {
         let mut lobby = b.smembers("lobby").await.map(|members| members.to_vec()).unwrap_or_default();
         lobby.sort();
@@ -115,15 +115,15 @@ async fn owned_entries_and_subscriptions_are_restored_after_an_empty_restart() {
             && b.hget("at", "carol").await.is_ok_and(|at| at.is_some())
     })
     .await;
-    assert_eq!(next(&mut heard).await, Some(Event::Gap { missed: None }));
+    assert_eq!(next(&mut received).await, Some(Event::Gap { missed: None }));
     assert_eq!(next(&mut by_pattern).await, Some(Event::Gap { missed: None }));
     a.publish("t", "after").await.unwrap();
-    assert!(matches!(next(&mut heard).await, Some(Event::Message { payload, .. }) if payload == "after"));
+    assert!(matches!(next(&mut received).await, Some(Event::Message { payload, .. }) if payload == "after"));
     assert!(matches!(next(&mut by_pattern).await, Some(Event::Message { payload, .. }) if payload == "after"));
     a.owned().incrby("players", 40).await.unwrap();
     session.hset("at", "carol", "elsewhere").await.unwrap();
     server.kill();
-    server.start_again().await;
+    server.restart().await;
     until("later writes are restored after a second restart", || async {
         b.get("players").await.is_ok_and(|players| players.is_some_and(|players| players == "42"))
             && b.hget("at", "carol").await.is_ok_and(|at| at.is_some_and(|at| at == "elsewhere"))
@@ -153,7 +153,7 @@ async fn a_slow_redis_times_calls_out_and_loses_no_owned_entries() {
 }
 
 /// A mock server that accepts the connection setup, and then rejects every command with the given error.
-fn refusing(words: &'static str) -> u16 {
+fn start_rejecting_server(error_reply: &'static str) -> u16 {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let port = listener.local_addr().unwrap().port();
     std::thread::spawn(move || {
@@ -162,13 +162,13 @@ fn refusing(words: &'static str) -> u16 {
             std::thread::spawn(move || {
                 let mut bytes = [0; 16 * 1024];
                 while let Ok(1..) = stream.read(&mut bytes) {
-                    let heard = String::from_utf8_lossy(&bytes).to_lowercase();
-                    let answer = if heard.contains("eval") || heard.contains("get") {
-                        format!("-{words}\r\n")
+                    let received = String::from_utf8_lossy(&bytes).to_lowercase();
+                    let reply = if received.contains("eval") || received.contains("get") {
+                        format!("-{error_reply}\r\n")
                     } else {
-                        "+OK\r\n".repeat(heard.matches("client\r\n").count().max(1))
+                        "+OK\r\n".repeat(received.matches("client\r\n").count().max(1))
                     };
-                    stream.write_all(answer.as_bytes()).unwrap();
+                    stream.write_all(reply.as_bytes()).unwrap();
                     bytes.fill(0);
                 }
             });
@@ -196,10 +196,14 @@ async fn an_unusable_redis_is_reported_with_the_cause_and_the_remedy() {
             "it has reached its maxmemory",
         ),
     ];
-    for (words, expected) in table {
-        let error = RedisPresence::builder().host("127.0.0.1", refusing(words)).connect().await.unwrap_err();
-        let (message, code) = (message(error), words.split(" -").last().unwrap().split(' ').next().unwrap());
-        assert!(message.contains(code) && message.contains(expected), "{words}: {message}");
+    for (error_reply, expected) in table {
+        let error = RedisPresence::builder()
+            .host("127.0.0.1", start_rejecting_server(error_reply))
+            .connect()
+            .await
+            .unwrap_err();
+        let (message, code) = (message(error), error_reply.split(" -").last().unwrap().split(' ').next().unwrap());
+        assert!(message.contains(code) && message.contains(expected), "{error_reply}: {message}");
     }
 }
 
@@ -218,22 +222,22 @@ async fn real_acl_maxmemory_and_replica_errors_are_explained() {
     let server = Server::start().await;
     server.other(&["ACL", "SETUSER", "reader", "on", ">pw", "~*", "&*", "+@all", "-@scripting"]).await;
     let error = server.options().user("reader").password("pw").connect().await.unwrap_err();
-    let told = message(error);
-    assert!(told.contains("NOPERM") && told.contains("ACL"), "{told}");
+    let text = message(error);
+    assert!(text.contains("NOPERM") && text.contains("ACL"), "{text}");
 
     let a = server.presence("a").await;
     a.sadd("lobby", "alice").await.unwrap();
     server.other(&["CONFIG", "SET", "maxmemory", "1"]).await;
-    let told = message(a.sadd("lobby", "bob").await.unwrap_err());
-    assert!(told.contains("it has reached its maxmemory; deletions and reads still work"), "{told}");
+    let text = message(a.sadd("lobby", "bob").await.unwrap_err());
+    assert!(text.contains("it has reached its maxmemory; deletions and reads still work"), "{text}");
     assert_eq!(a.smembers("lobby").await.unwrap(), ["alice"]);
     assert_eq!(a.srem("lobby", "alice").await, Ok(1));
     server.other(&["CONFIG", "SET", "maxmemory", "0"]).await;
     assert_eq!(a.sadd("lobby", "bob").await, Ok(1));
 
     let replica = Server::start_with(&["--replicaof", "127.0.0.1", &server.port.to_string()]).await;
-    let told = message(replica.options().connect().await.unwrap_err());
-    assert!(told.contains("READONLY") && told.contains("use the address of the primary"), "{told}");
+    let text = message(replica.options().connect().await.unwrap_err());
+    assert!(text.contains("READONLY") && text.contains("use the address of the primary"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -249,8 +253,8 @@ async fn flushed_scripts_are_reloaded_and_a_changed_password_is_reported() {
     let mut admin = client.get_multiplexed_async_connection().await.unwrap();
     redis::cmd("CLIENT").arg("KILL").arg("TYPE").arg("normal").exec_async(&mut admin).await.unwrap();
     until("the error names the cause", || async {
-        let told = a.get("k").await.map_err(message);
-        told.is_err_and(|told| told.contains("NOAUTH") && told.contains("check the user and password"))
+        let text = a.get("k").await.map_err(message);
+        text.is_err_and(|text| text.contains("NOAUTH") && text.contains("check the user and password"))
     })
     .await;
     redis::cmd("CONFIG").arg("SET").arg("requirepass").arg("").exec_async(&mut admin).await.unwrap();
@@ -260,37 +264,37 @@ async fn flushed_scripts_are_reloaded_and_a_changed_password_is_reported() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_demoted_primary_is_left_for_the_new_one_at_the_same_address() {
     let (old, new) = (Server::start().await, Server::start().await);
-    let proxy = Proxy::before(&old).await;
+    let proxy = Proxy::start(&old).await;
     let client = redis::Client::open(("127.0.0.1", proxy.port)).unwrap();
     let clients = RedisClients { publish: client.clone(), subscribe: client.clone(), data: client };
     let a = old.options().name("a").clients(clients).connect().await.unwrap();
     let b = new.presence("b").await;
-    let mut heard = b.subscribe("t").await.unwrap();
+    let mut received = b.subscribe("t").await.unwrap();
     a.owned().sadd("lobby", "alice").await.unwrap();
     a.rpush("jobs", ["one", "two"]).await.unwrap();
     for _ in 0..2 {
         a.blpop("jobs", Duration::ZERO).await.unwrap(); // leaves a connection for the next
     }
     old.other(&["REPLICAOF", "127.0.0.1", &new.port.to_string()]).await;
-    let told = message(a.sadd("k", "v").await.unwrap_err());
+    let text = message(a.sadd("k", "v").await.unwrap_err());
     assert!(
-        told.contains("READONLY") && told.contains("keeps reconnecting until the address points to a primary"),
-        "{told}"
+        text.contains("READONLY") && text.contains("keeps reconnecting until the address points to a primary"),
+        "{text}"
     );
     assert!(a.get("k").await.is_ok(), "a replica can be read");
-    proxy.lead_to(&new);
+    proxy.redirect_to(&new);
     until("it writes to the new primary", || async { a.sadd("k", "v").await.is_ok() }).await;
     until("its owned entries are restored", || async { b.scard("lobby").await == Ok(1) }).await;
     b.rpush("jobs", "three").await.unwrap();
     assert_eq!(a.blpop("jobs", DEADLINE).await, Ok(Some(("jobs".into(), "three".into()))));
     until("it publishes there too", || async { a.publish("t", "m").await == Ok(1) }).await;
-    assert!(matches!(next(&mut heard).await, Some(Event::Message { .. })));
+    assert!(matches!(next(&mut received).await, Some(Event::Message { .. })));
 }
 
 /// What one writer knows about its own field.
-struct Believed {
+struct WriterState {
     acknowledged: i64,
-    tried: i64,
+    attempted: i64,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -300,21 +304,21 @@ async fn acknowledged_owned_writes_survive_redis_data_loss_under_load() {
     let options = server.options().name("a").command_timeout(Duration::from_millis(500));
     let a = options.connect().await.unwrap();
     let b = server.presence("b").await;
-    let mut heard = b.subscribe("news").await.unwrap();
+    let mut received = b.subscribe("news").await.unwrap();
     let (stop, stopped) = tokio::sync::watch::channel(false);
     let writers: Vec<_> = (0..WRITERS)
         .map(|writer| {
-            let (mine, stopped) = (a.owned(), stopped.clone());
+            let (owned, stopped) = (a.owned(), stopped.clone());
             tokio::spawn(async move {
-                let (mut believed, mut failed) = (Believed { acknowledged: 0, tried: 0 }, 0);
-                while !*stopped.borrow() || believed.acknowledged == 0 {
-                    believed.tried += 1;
-                    match mine.hset("scores", format!("w{writer}"), believed.tried.to_string()).await {
-                        Ok(_) => believed.acknowledged = believed.tried,
+                let (mut state, mut failed) = (WriterState { acknowledged: 0, attempted: 0 }, 0);
+                while !*stopped.borrow() || state.acknowledged == 0 {
+                    state.attempted += 1;
+                    match owned.hset("scores", format!("w{writer}"), state.attempted.to_string()).await {
+                        Ok(_) => state.acknowledged = state.attempted,
                         Err(_) => failed += 1,
                     }
                 }
-                (believed, failed)
+                (state, failed)
             })
         })
         .collect();
@@ -340,32 +344,34 @@ async fn acknowledged_owned_writes_survive_redis_data_loss_under_load() {
     for _ in 0..2 {
         until("there is load", || async { b.hlen("scores").await == Ok(WRITERS) }).await;
         server.kill();
-        server.start_again().await;
+        server.restart().await;
     }
     until("all entries are restored", || async { b.hlen("scores").await == Ok(WRITERS) }).await;
     stop.send(true).unwrap();
     let mut failures = 0;
-    let mut beliefs = Vec::new();
+    let mut states = Vec::new();
     for writer in writers {
-        let (believed, failed) = writer.await.unwrap();
+        let (state, failed) = writer.await.unwrap();
         failures += failed;
-        beliefs.push(believed);
+        states.push(state);
     }
     publishing.await.unwrap();
     assert!(failures > 0, "some of the load met an outage");
-    for (writer, Believed { acknowledged, tried }) in beliefs.into_iter().enumerate() {
+    for (writer, WriterState { acknowledged, attempted }) in states.into_iter().enumerate() {
         let field = format!("w{writer}");
         until("the stored value is the acknowledged one or a later attempt", || async {
-            let there = b.hget("scores", &field).await.unwrap().map(|there| String::from_utf8(there.to_vec()).unwrap());
-            there.is_some_and(|there| (acknowledged..=tried).contains(&there.parse().unwrap()))
+            let stored =
+                b.hget("scores", &field).await.unwrap().map(|stored| String::from_utf8(stored.to_vec()).unwrap());
+            stored.is_some_and(|stored| (acknowledged..=attempted).contains(&stored.parse().unwrap()))
         })
         .await;
     }
-    until("b is subscribed again", || async { a.publish("news", "last").await.is_ok_and(|heard| heard > 0) }).await;
+    until("b is subscribed again", || async { a.publish("news", "last").await.is_ok_and(|received| received > 0) })
+        .await;
     // Gaps from the outages and from queue overflow may have been merged into one.
     let mut gaps = 0;
     loop {
-        match next(&mut heard).await.expect("the subscription continues") {
+        match next(&mut received).await.expect("the subscription continues") {
             Event::Message { payload, .. } if payload == "last" => break,
             Event::Gap { .. } => gaps += 1,
             _ => {}
@@ -384,7 +390,7 @@ async fn who_is_told_to_wait_waits_while_a_redis_is_loading_its_data() {
     server.other(&["EVAL", fill, "0"]).await;
     server.other(&["SAVE"]).await;
     server.kill();
-    server.start_again().await;
+    server.restart().await;
     let presence = server.options().wait_for_redis(DEADLINE).connect().await.unwrap();
     assert_eq!(presence.incr("n").await, Ok(1));
 }
@@ -393,7 +399,7 @@ async fn who_is_told_to_wait_waits_while_a_redis_is_loading_its_data() {
 #[tokio::test]
 async fn idle_connections_that_are_closed_are_reopened_before_use() {
     let server = Server::start().await;
-    let [data, publish] = [Proxy::before(&server).await, Proxy::before(&server).await];
+    let [data, publish] = [Proxy::start(&server).await, Proxy::start(&server).await];
     let client = |proxy: &Proxy| redis::Client::open(("127.0.0.1", proxy.port)).unwrap();
     let clients = RedisClients {
         publish: client(&publish),
@@ -402,17 +408,17 @@ async fn idle_connections_that_are_closed_are_reopened_before_use() {
     };
     // A long lease, so that no heartbeats are sent.
     let redis = server.options().lease(Duration::from_hours(1)).clients(clients).connect().await.unwrap();
-    let mut heard = redis.subscribe("t").await.unwrap();
+    let mut received = redis.subscribe("t").await.unwrap();
     for n in 1..=5 {
         for proxy in [&data, &publish] {
-            let before = proxy.taken();
+            let before = proxy.accepted();
             proxy.close_idle_after(Duration::from_millis(20));
-            until("there is another connection", || async { proxy.taken() > before }).await;
+            until("there is another connection", || async { proxy.accepted() > before }).await;
             proxy.close_idle_after(Duration::MAX);
         }
         assert_eq!(redis.incr("n").await, Ok(n));
         assert_eq!(redis.publish("t", "m").await, Ok(1));
-        assert!(matches!(next(&mut heard).await, Some(Event::Message { .. })));
+        assert!(matches!(next(&mut received).await, Some(Event::Message { .. })));
     }
 }
 
@@ -420,15 +426,15 @@ async fn idle_connections_that_are_closed_are_reopened_before_use() {
 async fn a_node_of_a_redis_cluster_is_refused_even_when_it_has_all_slots() {
     let server = Server::start_with(&["--cluster-enabled", "yes"]).await;
     let slots: Vec<String> = (0..16_384).map(|slot| slot.to_string()).collect();
-    let words: Vec<&str> = ["CLUSTER", "ADDSLOTS"].into_iter().chain(slots.iter().map(String::as_str)).collect();
-    server.other(&words).await;
+    let args: Vec<&str> = ["CLUSTER", "ADDSLOTS"].into_iter().chain(slots.iter().map(String::as_str)).collect();
+    server.other(&args).await;
     until("it serves", || async {
-        let told: String = redis::from_redis_value(server.other(&["CLUSTER", "INFO"]).await).unwrap();
-        told.contains("cluster_state:ok")
+        let text: String = redis::from_redis_value(server.other(&["CLUSTER", "INFO"]).await).unwrap();
+        text.contains("cluster_state:ok")
     })
     .await;
-    let told = message(server.options().connect().await.unwrap_err());
-    assert!(told.contains("Redis Cluster, which headcount does not support; use the address"), "{told}");
+    let text = message(server.options().connect().await.unwrap_err());
+    assert!(text.contains("Redis Cluster, which headcount does not support; use the address"), "{text}");
 }
 
 #[tokio::test]
@@ -440,8 +446,8 @@ async fn any_password_works_and_an_unescaped_one_in_a_url_is_explained() {
     let address = |password: &str| format!("redis://:{password}@127.0.0.1:{}/0", server.port);
     let escaped = RedisPresence::builder().url(address("p%23a%2Fs%3Fs%2541w%40rd")).connect().await.unwrap();
     assert_eq!(escaped.incr("n").await, Ok(2));
-    let told = message(RedisPresence::builder().url(address(password)).connect().await.unwrap_err());
-    assert!(told.contains("`#` is %23") && !told.contains("p#a"), "{told}");
+    let text = message(RedisPresence::builder().url(address(password)).connect().await.unwrap_err());
+    assert!(text.contains("`#` is %23") && !text.contains("p#a"), "{text}");
 
     let settings =
         format!("backend = \"redis\"\n[redis]\nport = {}\npassword = {password:?}\nuser = \"default\"\n", server.port);
@@ -449,14 +455,14 @@ async fn any_password_works_and_an_unescaped_one_in_a_url_is_explained() {
     let presence = config.redis_options().unwrap().unwrap().connect().await.unwrap();
     assert_eq!(presence.incr("n").await, Ok(3));
     for host in [format!(":{password}@127.0.0.1"), "127.0.0.1:6379".to_owned()] {
-        let told = message(server.options().host(host, 1).connect().await.unwrap_err());
-        assert!(told.contains("its `host` is not a valid host name or IP address") && !told.contains("p#a"), "{told}");
+        let text = message(server.options().host(host, 1).connect().await.unwrap_err());
+        assert!(text.contains("its `host` is not a valid host name or IP address") && !text.contains("p#a"), "{text}");
     }
-    let told =
+    let text =
         message(RedisPresence::builder().url("redis://localhost:26991?ab@127.0.0.1:1/0").connect().await.unwrap_err());
-    assert!(told.contains("its address cannot be used") && !told.contains("26991"), "{told}");
-    let told = Layers::new().text("h.toml", "[redis]\npassword = 1234").unwrap_err().to_string();
-    assert!(told.contains("redis.password") && !told.contains("1234"), "{told}");
+    assert!(text.contains("its address cannot be used") && !text.contains("26991"), "{text}");
+    let text = Layers::new().text("h.toml", "[redis]\npassword = 1234").unwrap_err().to_string();
+    assert!(text.contains("redis.password") && !text.contains("1234"), "{text}");
 }
 
 #[tokio::test]

@@ -15,8 +15,8 @@ fn import(server: &Server) -> Import {
     Import::from(server.options()).limits(limits)
 }
 
-pub(crate) async fn run(import: &Import, into: &impl Presence) -> ImportReport {
-    import.run(into, |_| {}).await.unwrap()
+pub(crate) async fn run(import: &Import, target: &impl Presence) -> ImportReport {
+    import.run(target, |_| {}).await.unwrap()
 }
 
 /// Runs commands in one pipeline.
@@ -24,30 +24,30 @@ async fn write(server: &Server, commands: impl IntoIterator<Item = Vec<Vec<u8>>>
     let client = redis::Client::open(("127.0.0.1", server.port)).unwrap();
     let mut connection = client.get_multiplexed_async_connection().await.unwrap();
     let mut pipe = redis::pipe();
-    for words in commands {
-        pipe.cmd(std::str::from_utf8(&words[0]).unwrap()).arg(&words[1..]).ignore();
+    for args in commands {
+        pipe.cmd(std::str::from_utf8(&args[0]).unwrap()).arg(&args[1..]).ignore();
     }
     pipe.query_async::<()>(&mut connection).await.unwrap();
 }
 
-fn words(words: &[&[u8]]) -> Vec<Vec<u8>> {
-    words.iter().map(|word| word.to_vec()).collect()
+fn command_args(args: &[&[u8]]) -> Vec<Vec<u8>> {
+    args.iter().map(|arg| arg.to_vec()).collect()
 }
 
 /// The content of a key, in a comparable order.
-async fn content(of: &impl Presence, key: &[u8], kind: Type) -> Vec<Bytes> {
+async fn content(presence: &impl Presence, key: &[u8], kind: Type) -> Vec<Bytes> {
     match kind {
-        Type::String => of.get(key).await.unwrap().into_iter().collect(),
+        Type::String => presence.get(key).await.unwrap().into_iter().collect(),
         Type::Set => {
-            let mut members = of.smembers(key).await.unwrap().to_vec();
+            let mut members = presence.smembers(key).await.unwrap().to_vec();
             members.sort();
             members
         }
         Type::Hash => {
-            let fields: BTreeMap<Bytes, Bytes> = of.hgetall(key).await.unwrap().into_iter().collect();
+            let fields: BTreeMap<Bytes, Bytes> = presence.hgetall(key).await.unwrap().into_iter().collect();
             fields.into_iter().flat_map(|(field, value)| [field, value]).collect()
         }
-        Type::List => of.lrange(key, 0, -1).await.unwrap(),
+        Type::List => presence.lrange(key, 0, -1).await.unwrap(),
     }
 }
 
@@ -56,27 +56,27 @@ async fn every_type_is_copied_with_its_bytes_order_and_ttl() {
     let server = Server::start().await;
     let binary: Vec<u8> = (0..=255).collect();
     let many: Vec<Vec<u8>> = (0..250).map(|n: u32| n.to_string().into_bytes()).collect();
-    let with = |name: &[u8], key: &[u8], values: &[Vec<u8>]| [&words(&[name, key])[..], values].concat();
+    let with = |name: &[u8], key: &[u8], values: &[Vec<u8>]| [&command_args(&[name, key])[..], values].concat();
     write(
         &server,
         [
-            words(&[b"SET", &binary[..60], &binary]),
-            words(&[b"SET", b"", b"of the empty key"]),
-            words(&[b"SET", b"empty", b""]),
-            words(&[b"SADD", b"set", &binary, b"", b"b"]),
+            command_args(&[b"SET", &binary[..60], &binary]),
+            command_args(&[b"SET", b"", b"of the empty key"]),
+            command_args(&[b"SET", b"empty", b""]),
+            command_args(&[b"SADD", b"set", &binary, b"", b"b"]),
             with(b"SADD", b"many", &many),
-            words(&[b"HSET", b"hash", &binary, b"1", b"", &binary]),
+            command_args(&[b"HSET", b"hash", &binary, b"1", b"", &binary]),
             with(b"HSET", b"fields", &many),
             with(b"RPUSH", b"list", &many),
-            words(&[b"RPUSH", b"twice", b"a", b"b", b"a", b""]),
-            words(&[b"SET", b"for a while", b"v", b"PX", b"90500"]),
-            words(&[b"PEXPIRE", b"list", b"100000"]),
-            words(&[b"PEXPIRE", b"hash", b"1000000"]),
+            command_args(&[b"RPUSH", b"twice", b"a", b"b", b"a", b""]),
+            command_args(&[b"SET", b"for a while", b"v", b"PX", b"90500"]),
+            command_args(&[b"PEXPIRE", b"list", b"100000"]),
+            command_args(&[b"PEXPIRE", b"hash", b"1000000"]),
         ],
     )
     .await;
-    let (into, there) = (LocalPresence::new(), server.presence("reader").await);
-    let report = run(&import(&server), &into).await;
+    let (target, source) = (LocalPresence::new(), server.presence("reader").await);
+    let report = run(&import(&server), &target).await;
     assert_eq!(report.copied, BTreeMap::from([(Type::String, 4), (Type::Set, 2), (Type::Hash, 2), (Type::List, 2)]));
     assert_eq!((report.refused(), report.present, report.gone), (0, 0, 0));
     let keys: [(&[u8], Type); 10] = [
@@ -92,16 +92,16 @@ async fn every_type_is_copied_with_its_bytes_order_and_ttl() {
         (b"twice", Type::List),
     ];
     for (key, kind) in keys {
-        assert_eq!(content(&into, key, kind).await, content(&there, key, kind).await, "{}", key.escape_ascii());
+        assert_eq!(content(&target, key, kind).await, content(&source, key, kind).await, "{}", key.escape_ascii());
         // Read the copy's TTL first. The source's is then lower by the time between the reads, and higher by at most
         // the second that is rounded up.
-        let here = into.ttl(key).await.unwrap();
-        match (here, there.ttl(key).await.unwrap()) {
-            (Ttl::Remaining(here), Ttl::Remaining(there)) => {
-                assert!(here + Duration::from_secs(1) >= there, "{key:?} ends early: {here:?} {there:?}");
-                assert!(here <= there + Duration::from_secs(30), "{key:?} ends late: {here:?} {there:?}");
+        let copied = target.ttl(key).await.unwrap();
+        match (copied, source.ttl(key).await.unwrap()) {
+            (Ttl::Remaining(copied), Ttl::Remaining(source)) => {
+                assert!(copied + Duration::from_secs(1) >= source, "{key:?} ends early: {copied:?} {source:?}");
+                assert!(copied <= source + Duration::from_secs(30), "{key:?} ends late: {copied:?} {source:?}");
             }
-            (here, there) => assert_eq!(here, there, "{key:?}"),
+            (copied, source) => assert_eq!(copied, source, "{key:?}"),
         }
     }
 }
@@ -114,20 +114,20 @@ async fn rejected_keys_are_counted_by_reason_and_the_rest_is_copied() {
     write(
         &server,
         [
-            words(&[b"ZADD", b"ranks", b"1", b"alice"]),
-            words(&[b"XADD", b"log", b"*", b"f", b"v"]),
-            words(&[b"SET", &long, b"v"]),
-            words(&[b"SET", b"large", &large]),
-            words(&[b"HSET", b"large field", b"f", &large]),
-            words(&[b"RPUSH", b"large element", b"a", &large]),
-            words(&[b"SET", &long[1..], &large[1..]]),
-            words(&[b"SADD", b"lobby", b"alice"]),
+            command_args(&[b"ZADD", b"ranks", b"1", b"alice"]),
+            command_args(&[b"XADD", b"log", b"*", b"f", b"v"]),
+            command_args(&[b"SET", &long, b"v"]),
+            command_args(&[b"SET", b"large", &large]),
+            command_args(&[b"HSET", b"large field", b"f", &large]),
+            command_args(&[b"RPUSH", b"large element", b"a", &large]),
+            command_args(&[b"SET", &long[1..], &large[1..]]),
+            command_args(&[b"SADD", b"lobby", b"alice"]),
         ],
     )
     .await;
     let dry = import(&server).dry_run(|_| {}).await.unwrap();
-    let into = LocalPresence::new();
-    let report = run(&import(&server), &into).await;
+    let target = LocalPresence::new();
+    let report = run(&import(&server), &target).await;
     assert_eq!(dry, report, "a dry run reports the same as a run into an empty presence");
     let refused: Vec<(&ImportRefusal, u64)> =
         report.refused.iter().map(|(reason, refused)| (reason, refused.count)).collect();
@@ -143,7 +143,7 @@ async fn rejected_keys_are_counted_by_reason_and_the_rest_is_copied() {
     );
     assert_eq!(report.refused[&of("zset")].examples, ["ranks"]);
     assert_eq!((report.copied(), report.seen(), report.total), (2, 8, Some(8)));
-    assert_eq!(into.exists(["ranks", "log", "large", "large field", "large element"]).await, Ok(0));
+    assert_eq!(target.exists(["ranks", "log", "large", "large field", "large element"]).await, Ok(0));
 }
 
 #[tokio::test]
@@ -152,11 +152,11 @@ async fn sorted_sets_with_integer_scores_become_hashes_on_request() {
     for [key, score] in [["wins", "-3"], ["times", "1.5"], ["endless", "inf"]] {
         server.other(&["ZADD", key, "1e17", "bob", score, "ann"]).await;
     }
-    let into = LocalPresence::new();
-    let report = run(&import(&server).sorted_sets(true), &into).await;
+    let target = LocalPresence::new();
+    let report = run(&import(&server).sorted_sets(true), &target).await;
     assert_eq!((report.copied(), report.refused[&ImportRefusal::Fractions].count), (1, 2));
-    assert_eq!(into.hget("wins", "ann").await.unwrap().unwrap(), "-3");
-    assert_eq!(into.hget("wins", "bob").await.unwrap().unwrap(), "100000000000000000");
+    assert_eq!(target.hget("wins", "ann").await.unwrap().unwrap(), "-3");
+    assert_eq!(target.hget("wins", "bob").await.unwrap().unwrap(), "100000000000000000");
 }
 
 #[tokio::test]
@@ -172,20 +172,20 @@ async fn a_second_run_adds_what_is_missing_and_doubles_nothing() {
     for command in commands {
         server.other(command).await;
     }
-    let into = LocalPresence::new();
+    let target = LocalPresence::new();
     // The state after an import that was interrupted in the middle of each key.
-    into.rpush("list", ["a", "b"]).await.unwrap();
-    into.sadd("set", "b").await.unwrap();
-    into.hset("hash", "g", "2").await.unwrap();
-    let first = run(&import(&server), &into).await;
+    target.rpush("list", ["a", "b"]).await.unwrap();
+    target.sadd("set", "b").await.unwrap();
+    target.hset("hash", "g", "2").await.unwrap();
+    let first = run(&import(&server), &target).await;
     assert_eq!((first.copied(), first.present, first.refused()), (4, 0, 0));
-    into.persist("list").await.unwrap(); // cut off between the elements and their deadline
-    let second = run(&import(&server), &into).await;
+    target.persist("list").await.unwrap(); // cut off between the elements and their deadline
+    let second = run(&import(&server), &target).await;
     assert_eq!((second.copied(), second.present, second.refused()), (0, 4, 0));
-    assert_eq!(into.lrange("list", 0, -1).await.unwrap(), ["a", "b", "a", "b"]);
-    assert_eq!(into.scard("set").await, Ok(2));
-    assert_eq!(into.hlen("hash").await, Ok(2));
-    assert!(matches!(into.ttl("list").await, Ok(Ttl::Remaining(_))), "the deadline is added");
+    assert_eq!(target.lrange("list", 0, -1).await.unwrap(), ["a", "b", "a", "b"]);
+    assert_eq!(target.scard("set").await, Ok(2));
+    assert_eq!(target.hlen("hash").await, Ok(2));
+    assert!(matches!(target.ttl("list").await, Ok(Ttl::Remaining(_))), "the deadline is added");
 }
 
 #[tokio::test]
@@ -202,24 +202,24 @@ async fn existing_keys_are_overwritten_only_on_request() {
     for command in commands {
         server.other(command).await;
     }
-    let into = LocalPresence::new();
-    into.set("string", "ours").await.unwrap();
-    into.rpush("list", ["b", "a"]).await.unwrap();
-    into.sadd("set", ["a", "ours"]).await.unwrap();
-    into.hset("hash", "f", "ours").await.unwrap();
-    into.sadd("other type", "ours").await.unwrap();
-    into.set("type other", "ours").await.unwrap();
-    let refused = run(&import(&server), &into).await;
+    let target = LocalPresence::new();
+    target.set("string", "ours").await.unwrap();
+    target.rpush("list", ["b", "a"]).await.unwrap();
+    target.sadd("set", ["a", "ours"]).await.unwrap();
+    target.hset("hash", "f", "ours").await.unwrap();
+    target.sadd("other type", "ours").await.unwrap();
+    target.set("type other", "ours").await.unwrap();
+    let refused = run(&import(&server), &target).await;
     assert_eq!((refused.refused[&ImportRefusal::Occupied].count, refused.copied()), (6, 0));
-    assert_eq!(into.get("string").await.unwrap().unwrap(), "ours");
-    assert_eq!(into.hgetall("hash").await.unwrap(), [("f".into(), "ours".into())]);
-    let replaced = run(&import(&server).replace(true), &into).await;
+    assert_eq!(target.get("string").await.unwrap().unwrap(), "ours");
+    assert_eq!(target.hgetall("hash").await.unwrap(), [("f".into(), "ours".into())]);
+    let replaced = run(&import(&server).replace(true), &target).await;
     assert_eq!((replaced.refused(), replaced.copied()), (0, 6));
-    assert_eq!(into.get("string").await.unwrap().unwrap(), "theirs");
-    assert_eq!(into.lrange("list", 0, -1).await.unwrap(), ["a", "b"]);
-    assert_eq!(into.smembers("set").await.unwrap(), ["a"]);
-    assert_eq!(into.get("other type").await.unwrap().unwrap(), "v");
-    assert_eq!(into.smembers("type other").await.unwrap(), ["v"]);
+    assert_eq!(target.get("string").await.unwrap().unwrap(), "theirs");
+    assert_eq!(target.lrange("list", 0, -1).await.unwrap(), ["a", "b"]);
+    assert_eq!(target.smembers("set").await.unwrap(), ["a"]);
+    assert_eq!(target.get("other type").await.unwrap().unwrap(), "v");
+    assert_eq!(target.smembers("type other").await.unwrap(), ["v"]);
 }
 
 #[tokio::test]
@@ -229,16 +229,16 @@ async fn a_pattern_and_a_prefix_select_keys_and_ownership_records_are_skipped() 
     prefixed.owned().sadd("room:1", "alice").await.unwrap();
     prefixed.set("lobby", "v").await.unwrap();
     server.other(&["SET", "game-room:1", "of another prefix"]).await;
-    let into = LocalPresence::new();
-    let rooms = run(&Import::from(server.options()).pattern("game?room:[0-9]"), &into).await;
+    let target = LocalPresence::new();
+    let rooms = run(&Import::from(server.options()).pattern("game?room:[0-9]"), &target).await;
     assert_eq!((rooms.copied(), rooms.total), (2, None));
-    assert_eq!(into.exists(["game*room:1", "game-room:1"]).await, Ok(2));
-    let into = LocalPresence::new();
-    let all = run(&Import::from(server.options().key_prefix("game*")), &into).await;
+    assert_eq!(target.exists(["game*room:1", "game-room:1"]).await, Ok(2));
+    let target = LocalPresence::new();
+    let all = run(&Import::from(server.options().key_prefix("game*")), &target).await;
     assert_eq!(all.copied(), 2);
     assert!(all.skipped >= 4, "leases, names, nodes, what is owned: {all:?}");
-    assert_eq!(into.smembers("room:1").await.unwrap(), ["alice"]);
-    assert_eq!(into.get("lobby").await.unwrap().unwrap(), "v");
+    assert_eq!(target.smembers("room:1").await.unwrap(), ["alice"]);
+    assert_eq!(target.get("lobby").await.unwrap().unwrap(), "v");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -246,38 +246,38 @@ async fn a_cancelled_import_of_ten_thousand_keys_can_be_resumed() {
     let server = Server::start().await;
     let lists = (0..10_000_u32).map(|n| {
         let n = n.to_string().into_bytes();
-        [words(&[b"RPUSH", &[b"list:", &n[..]].concat()]), vec![n.clone(), b"x".to_vec(), n]].concat()
+        [command_args(&[b"RPUSH", &[b"list:", &n[..]].concat()]), vec![n.clone(), b"x".to_vec(), n]].concat()
     });
     write(&server, lists).await;
-    let into = LocalPresence::new();
+    let target = LocalPresence::new();
     let import = import(&server);
     let (half, reached) = tokio::sync::oneshot::channel();
     let mut half = Some(half);
     tokio::select! {
         biased;
         _ = reached => {}
-        report = import.run(&into, |report| {
+        report = import.run(&target, |report| {
             if report.copied() >= 4000 && let Some(half) = half.take() {
                 half.send(()).unwrap();
             }
         }) => panic!("it was not interrupted: {report:?}"),
     }
-    let report = run(&import, &into).await;
+    let report = run(&import, &target).await;
     assert_eq!((report.seen(), report.total), (10_000, Some(10_000)));
     assert!(report.present >= 4000 && report.copied() > 0, "{report:?}");
     for n in (0..10_000).map(|n| n.to_string()) {
-        assert_eq!(into.lrange(format!("list:{n}"), 0, -1).await.unwrap(), [&n[..], "x", &n], "list:{n}");
+        assert_eq!(target.lrange(format!("list:{n}"), 0, -1).await.unwrap(), [&n[..], "x", &n], "list:{n}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_redis_crash_ends_the_import_with_an_error_and_a_report() {
     let mut server = Server::start().await;
-    write(&server, (0..5000_u32).map(|n| words(&[b"SET", n.to_string().as_bytes(), b"v"]))).await;
-    let into = LocalPresence::new();
+    write(&server, (0..5000_u32).map(|n| command_args(&[b"SET", n.to_string().as_bytes(), b"v"]))).await;
+    let target = LocalPresence::new();
     let import = import(&server);
     let mut kill = Some(&mut server);
-    let failed = import.run(&into, |report| {
+    let failed = import.run(&target, |report| {
         if report.copied() >= 1000
             && let Some(server) = kill.take()
         {
@@ -285,24 +285,24 @@ async fn a_redis_crash_ends_the_import_with_an_error_and_a_report() {
         }
     });
     let failed = failed.await.unwrap_err();
-    let told = failed.to_string();
-    assert!(told.contains("127.0.0.1") && told.contains("run the same import again"), "{told}");
+    let message = failed.to_string();
+    assert!(message.contains("127.0.0.1") && message.contains("run the same import again"), "{message}");
     assert!(failed.report.copied() >= 1000 && failed.report.seen() < 5000, "{:?}", failed.report);
-    server.start_again().await;
-    write(&server, (0..5000_u32).map(|n| words(&[b"SET", n.to_string().as_bytes(), b"v"]))).await;
-    let report = run(&import, &into).await;
+    server.restart().await;
+    write(&server, (0..5000_u32).map(|n| command_args(&[b"SET", n.to_string().as_bytes(), b"v"]))).await;
+    let report = run(&import, &target).await;
     assert_eq!((report.seen(), report.refused()), (5000, 0));
     assert!(report.present >= failed.report.copied());
-    assert_eq!(into.exists((0..5000).map(|n| n.to_string()).collect::<Vec<_>>()).await, Ok(5000));
+    assert_eq!(target.exists((0..5000).map(|n| n.to_string()).collect::<Vec<_>>()).await, Ok(5000));
 }
 
 #[tokio::test]
 async fn a_closed_target_ends_the_import() {
     let server = Server::start().await;
     server.other(&["SET", "k", "v"]).await;
-    let into = headcount::Node::builder("a").listen("127.0.0.1:0").start().await.unwrap();
-    let presence = into.presence();
-    into.leave().await;
+    let target = headcount::Node::builder("a").listen("127.0.0.1:0").start().await.unwrap();
+    let presence = target.presence();
+    target.leave().await;
     let failed = import(&server).run(&presence, |_| {}).await.unwrap_err();
     assert_eq!((failed.cause, failed.report.seen()), (Error::Closed, 0));
 }
@@ -318,7 +318,7 @@ async fn a_node_of_a_redis_cluster_is_refused_because_it_has_a_share_of_the_keys
 #[ignore = "needs a Redis from 7.4 on, which ./test --long brings"]
 async fn a_hash_whose_fields_expire_one_by_one_is_refused_and_others_are_copied() {
     let server = Server::start().await;
-    let fields = |key: &str| -> Vec<Vec<u8>> { words(&[b"HSET", key.as_bytes(), b"a", b"1", b"b", b"2"]) };
+    let fields = |key: &str| -> Vec<Vec<u8>> { command_args(&[b"HSET", key.as_bytes(), b"a", b"1", b"b", b"2"]) };
     write(&server, [fields("lasting"), fields("passing")]).await;
     server.other(&["HEXPIRE", "passing", "1000", "FIELDS", "1", "b"]).await;
     let report = run(&import(&server), &LocalPresence::new()).await;

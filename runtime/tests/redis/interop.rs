@@ -15,9 +15,9 @@ use crate::server::{DEADLINE, Server, next, until};
 /// Colyseus' presence, in a Node process.
 struct Colyseus {
     process: Child,
-    questions: ChildStdin,
+    stdin: ChildStdin,
     lines: Receiver<String>,
-    heard: Vec<String>,
+    received: Vec<String>,
 }
 
 impl Colyseus {
@@ -28,33 +28,33 @@ impl Colyseus {
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let hint = "`node` is needed, and the package in `tests/redis/interop` installed by `./test`";
         let mut process = command.spawn().unwrap_or_else(|reason| panic!("{hint}: {reason}"));
-        let questions = process.stdin.take().unwrap();
-        let answers = BufReader::new(process.stdout.take().unwrap());
+        let stdin = process.stdin.take().unwrap();
+        let stdout = BufReader::new(process.stdout.take().unwrap());
         let (sender, lines) = channel();
-        std::thread::spawn(move || answers.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
-        Self { process, questions, lines, heard: Vec::new() }
+        std::thread::spawn(move || stdout.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
+        Self { process, stdin, lines, received: Vec::new() }
     }
 
     /// Calls a method and returns its result as JSON. The request is a JSON array that begins with the method's name.
-    fn ask(&mut self, question: &str) -> String {
-        writeln!(self.questions, "{question}").unwrap();
+    fn call(&mut self, request: &str) -> String {
+        writeln!(self.stdin, "{request}").unwrap();
         loop {
-            let line = self.line();
+            let line = self.read_line();
             if line.starts_with(r#"{"heard":"#) {
-                self.heard.push(line);
+                self.received.push(line);
             } else {
-                let answer = line.strip_prefix(r#"{"answer":"#).and_then(|answer| answer.strip_suffix('}'));
-                return answer.unwrap_or_else(|| panic!("{question}: {line}")).to_owned();
+                let reply = line.strip_prefix(r#"{"answer":"#).and_then(|reply| reply.strip_suffix('}'));
+                return reply.unwrap_or_else(|| panic!("{request}: {line}")).to_owned();
             }
         }
     }
 
     /// The next message, as JSON.
-    fn hear(&mut self) -> String {
-        if self.heard.is_empty() { self.line() } else { self.heard.remove(0) }
+    fn next_message(&mut self) -> String {
+        if self.received.is_empty() { self.read_line() } else { self.received.remove(0) }
     }
 
-    fn line(&mut self) -> String {
+    fn read_line(&mut self) -> String {
         self.lines.recv_timeout(DEADLINE).expect("Colyseus' presence answers; is its package installed?")
     }
 }
@@ -74,7 +74,7 @@ async fn what_either_writes_the_other_reads() {
     let ours = server.presence("ours").await;
     let mut theirs = Colyseus::start(&server);
 
-    for (question, answer) in [
+    for (request, reply) in [
         (r#"["set","string","v"]"#, "null"),
         (r#"["setex","brief","v",1000]"#, "null"),
         (r#"["sadd","set","alice"]"#, "null"),
@@ -89,7 +89,7 @@ async fn what_either_writes_the_other_reads() {
         (r#"["set","ends","v"]"#, "null"),
         (r#"["expire","ends",1000]"#, "null"),
     ] {
-        assert_eq!(theirs.ask(question), answer, "{question}");
+        assert_eq!(theirs.call(request), reply, "{request}");
     }
     assert_eq!(ours.get("string").await.unwrap().unwrap(), "v");
     for key in ["brief", "lease", "ends"] {
@@ -108,7 +108,7 @@ async fn what_either_writes_the_other_reads() {
     ours.sadd("friends", ["alice", "bob"]).await.unwrap();
     ours.owned().hset("hash", "owned", "yes").await.unwrap();
     ours.rpush("list", "z").await.unwrap();
-    for (question, answer) in [
+    for (request, reply) in [
         (r#"["get","string"]"#, r#""ours""#),
         (r#"["get","nothing"]"#, "null"),
         (r#"["exists","short"]"#, "true"),
@@ -126,9 +126,10 @@ async fn what_either_writes_the_other_reads() {
         (r#"["brpop","none","list",5]"#, r#"["list","z"]"#),
         (r#"["del","string"]"#, "null"),
     ] {
-        assert_eq!(theirs.ask(question), answer, "{question}");
+        assert_eq!(theirs.call(request), reply, "{request}");
     }
-    let mut both: Vec<String> = vec![theirs.ask(r#"["smembers","set"]"#), theirs.ask(r#"["sinter","set","friends"]"#)];
+    let mut both: Vec<String> =
+        vec![theirs.call(r#"["smembers","set"]"#), theirs.call(r#"["sinter","set","friends"]"#)];
     for members in &mut both {
         let mut names: Vec<&str> = members.trim_matches(['[', ']']).split(',').collect();
         names.sort_unstable();
@@ -137,8 +138,8 @@ async fn what_either_writes_the_other_reads() {
     assert_eq!(both, [r#""alice","bob""#; 2]);
     assert_eq!(ours.exists("string").await, Ok(0));
     ours.leave().await.unwrap();
-    assert_eq!(theirs.ask(r#"["smembers","set"]"#), r#"["alice"]"#, "our owned entries were removed when we left");
-    assert_eq!(theirs.ask(r#"["hgetall","hash"]"#), r#"{"n":"6"}"#);
+    assert_eq!(theirs.call(r#"["smembers","set"]"#), r#"["alice"]"#, "our owned entries were removed when we left");
+    assert_eq!(theirs.call(r#"["hgetall","hash"]"#), r#"{"n":"6"}"#);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -147,13 +148,13 @@ async fn each_receives_the_others_messages_until_it_unsubscribes() {
     let server = Server::start().await;
     let ours = server.presence("ours").await;
     let mut theirs = Colyseus::start(&server);
-    assert_eq!(theirs.ask(r#"["subscribe","to colyseus"]"#), "null");
+    assert_eq!(theirs.call(r#"["subscribe","to colyseus"]"#), "null");
     let mut topic = ours.subscribe("to headcount").await.unwrap();
     let mut pattern = ours.psubscribe("to h*").await.unwrap();
 
     assert_eq!(ours.publish("to colyseus", r#"{"room":"arena","players":[1,2]}"#).await, Ok(1));
-    assert_eq!(theirs.hear(), r#"{"heard":["to colyseus",{"room":"arena","players":[1,2]}]}"#);
-    theirs.ask(r#"["publish","to headcount",["join",{"id":7}]]"#);
+    assert_eq!(theirs.next_message(), r#"{"heard":["to colyseus",{"room":"arena","players":[1,2]}]}"#);
+    theirs.call(r#"["publish","to headcount",["join",{"id":7}]]"#);
     for subscription in [&mut topic, &mut pattern] {
         match next(subscription).await {
             Some(Event::Message { topic, payload, .. }) => {
@@ -163,17 +164,17 @@ async fn each_receives_the_others_messages_until_it_unsubscribes() {
         }
     }
     assert_eq!(ours.channels(Some("to c*")).await.unwrap(), ["to colyseus"]);
-    assert_eq!(theirs.ask(r#"["channels","to h*"]"#), r#"["to headcount"]"#);
+    assert_eq!(theirs.call(r#"["channels","to h*"]"#), r#"["to headcount"]"#);
 
     // Colyseus drops invalid JSON with a warning, and still receives later messages.
     ours.publish("to colyseus", "no JSON").await.unwrap();
     ours.publish("to colyseus", "true").await.unwrap();
-    assert_eq!(theirs.hear(), r#"{"heard":["to colyseus",true]}"#);
+    assert_eq!(theirs.next_message(), r#"{"heard":["to colyseus",true]}"#);
 
-    assert_eq!(theirs.ask(r#"["unsubscribe","to colyseus"]"#), "null");
+    assert_eq!(theirs.call(r#"["unsubscribe","to colyseus"]"#), "null");
     assert_eq!(ours.publish("to colyseus", "1").await, Ok(0));
     drop((topic, pattern));
     until("Redis forgets our topic", || async { ours.channels(Some("to*")).await.unwrap().is_empty() }).await;
-    assert_eq!(theirs.ask(r#"["channels","to*"]"#), "[]");
-    assert_eq!(theirs.heard, [""; 0], "nothing came after the end");
+    assert_eq!(theirs.call(r#"["channels","to*"]"#), "[]");
+    assert_eq!(theirs.received, [""; 0], "nothing came after the end");
 }

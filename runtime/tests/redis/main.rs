@@ -2,11 +2,12 @@
 
 #![allow(clippy::unwrap_used)] // All of this is a test, what helps there too.
 
+mod acl;
 mod commands;
+mod data_loss;
 mod faults;
 mod import;
 mod interop;
-mod losses;
 mod node;
 mod ownership;
 mod pops;
@@ -14,7 +15,6 @@ mod pops;
 mod ports;
 mod proxy;
 mod requests;
-mod rights;
 mod server;
 mod sweeping;
 mod tls;

@@ -10,7 +10,7 @@ async fn start(server: &Server, name: &str) -> RedisNode {
 }
 
 /// The next membership event.
-async fn told(members: &mut RedisMembers) -> (String, MemberState) {
+async fn next_change(members: &mut RedisMembers) -> (String, MemberState) {
     let event = tokio::time::timeout(DEADLINE, members.recv()).await.expect("a membership event arrives").unwrap();
     (event.member.name, event.state)
 }
@@ -20,28 +20,28 @@ async fn members_come_and_go_with_their_leases() {
     let server = Server::start().await;
     let a = start(&server, "a").await;
     let mut members = a.members();
-    assert_eq!(names(&members), ["a"]);
+    assert_eq!(member_names(&members), ["a"]);
     let b = start(&server, "b").await;
-    assert_eq!(told(&mut members).await, ("b".into(), MemberState::Up));
-    assert_eq!(names(&b.members()), ["a", "b"]);
+    assert_eq!(next_change(&mut members).await, ("b".into(), MemberState::Up));
+    assert_eq!(member_names(&b.members()), ["a", "b"]);
     b.leave().await.unwrap();
-    assert_eq!(told(&mut members).await, ("b".into(), MemberState::Gone));
+    assert_eq!(next_change(&mut members).await, ("b".into(), MemberState::Gone));
     let c = start(&server, "c").await;
     c.presence().owned().sadd("lobby", "chris").await.unwrap();
-    assert_eq!(told(&mut members).await, ("c".into(), MemberState::Up));
+    assert_eq!(next_change(&mut members).await, ("c".into(), MemberState::Up));
     c.kill();
     // Whether Down is observed between the lease's expiry and the sweep depends on timing.
-    let mut last = told(&mut members).await;
+    let mut last = next_change(&mut members).await;
     if last == ("c".into(), MemberState::Down) {
-        last = told(&mut members).await;
+        last = next_change(&mut members).await;
     }
     assert_eq!(last, ("c".into(), MemberState::Gone));
     until("what c owned is gone", || async { a.presence().exists("lobby").await == Ok(0) }).await;
-    assert_eq!(names(&members), ["a"]);
+    assert_eq!(member_names(&members), ["a"]);
     assert_eq!(a.ask_members().await.unwrap().len(), 1);
 }
 
-fn names(members: &RedisMembers) -> Vec<String> {
+fn member_names(members: &RedisMembers) -> Vec<String> {
     members.current().into_iter().map(|(member, _)| member.name).collect()
 }
 
@@ -50,7 +50,7 @@ async fn a_node_stops_with_its_last_handle_even_if_presence_handles_remain() {
     let server = Server::start().await;
     let (a, b) = (start(&server, "a").await, start(&server, "b").await);
     let presence = a.presence();
-    let mut heard = presence.subscribe("t").await.unwrap();
+    let mut subscription = presence.subscribe("t").await.unwrap();
     let mut members = a.members();
     presence.owned().sadd("lobby", "alice").await.unwrap();
     let clone = a.clone();
@@ -59,7 +59,7 @@ async fn a_node_stops_with_its_last_handle_even_if_presence_handles_remain() {
     assert_eq!((clone.stats().owned_rows, clone.stats().members_up >= 1), (1, true));
     drop(clone);
     assert_eq!(presence.scard("lobby").await, Err(Error::Closed));
-    assert_eq!(next(&mut heard).await, None);
+    assert_eq!(next(&mut subscription).await, None);
     let ended = async { while members.recv().await.is_some() {} };
     tokio::time::timeout(DEADLINE, ended).await.expect("the stream of members ends with the node");
     until("its lease ends", || async { b.presence().exists("lobby").await == Ok(0) }).await;
@@ -80,7 +80,7 @@ async fn a_node_whose_redis_lost_its_data_is_not_ready_until_it_has_a_lease_agai
     a.ready().await.unwrap();
     assert!(a.stats().lease_held && a.stats().connected);
     // Under another origin it is another member of the same name.
-    let mut seen = vec![told(&mut members).await, told(&mut members).await];
+    let mut seen = vec![next_change(&mut members).await, next_change(&mut members).await];
     seen.sort_by_key(|(_, state)| *state == MemberState::Up);
     assert_eq!(seen, [("a".into(), MemberState::Gone), ("a".into(), MemberState::Up)]);
 }
@@ -91,11 +91,11 @@ async fn a_configuration_for_a_redis_does_not_start_a_node_of_a_cluster() {
     config.redis.url = Some("redis://:secret@127.0.0.1:1/0".into());
     config.redis.lease = LEASE;
     let refused = Node::builder("a").config(config).start().await.unwrap_err();
-    let told = refused.to_string();
-    assert!(matches!(refused, NodeError::Config(_)) && told.contains("`backend`"), "{told}");
-    assert!(told.contains("NodeBuilder::redis") && !told.contains("secret"), "{told}");
-    let nobody = Node::builder("no name").redis("redis://127.0.0.1:1").start().await.unwrap_err();
-    assert!(nobody.to_string().contains("setting `name`"), "{nobody}");
+    let message = refused.to_string();
+    assert!(matches!(refused, NodeError::Config(_)) && message.contains("`backend`"), "{message}");
+    assert!(message.contains("NodeBuilder::redis") && !message.contains("secret"), "{message}");
+    let invalid_name = Node::builder("no name").redis("redis://127.0.0.1:1").start().await.unwrap_err();
+    assert!(invalid_name.to_string().contains("setting `name`"), "{invalid_name}");
 }
 
 #[tokio::test]

@@ -7,18 +7,18 @@ use headcount::{Presence, RedisPresence, Values};
 use crate::proxy::Proxy;
 use crate::server::{Server, next, until};
 
-pub(crate) async fn sorted(presence: &RedisPresence, key: &str) -> Vec<bytes::Bytes> {
+pub(crate) async fn sorted_members(presence: &RedisPresence, key: &str) -> Vec<bytes::Bytes> {
     let mut members: Vec<_> = presence.smembers(key).await.unwrap().to_vec();
     members.sort();
     members
 }
 
 /// Waits until the nodes that were dropped without leaving have been swept.
-pub(crate) async fn swept(server: &Server, living: usize) {
+pub(crate) async fn wait_for_sweep(server: &Server, live_nodes: usize) {
     until("dead nodes are swept", || async {
         let leases: i64 = redis::from_redis_value(server.other(&["ZCARD", "headcount:leases"]).await).unwrap();
         let dead: i64 = redis::from_redis_value(server.other(&["SCARD", "headcount:dead"]).await).unwrap();
-        (leases, dead) == (living as i64, 0)
+        (leases, dead) == (live_nodes as i64, 0)
     })
     .await;
 }
@@ -27,28 +27,28 @@ pub(crate) async fn swept(server: &Server, living: usize) {
 async fn a_dead_nodes_entries_are_removed_and_other_entries_stay() {
     let server = Server::start().await;
     let (a, b) = (server.presence("a").await, server.presence("b").await);
-    let mine = a.owned();
-    mine.sadd("lobby", ["only-a", "both", "shared", "shared-later"]).await.unwrap();
+    let owner = a.owned();
+    owner.sadd("lobby", ["only-a", "both", "shared", "shared-later"]).await.unwrap();
     b.owned().sadd("lobby", ["both", "only-b"]).await.unwrap();
     b.sadd("lobby", "shared-later").await.unwrap();
-    mine.hset("at", "alice", "1").await.unwrap();
-    mine.hset("at", "taken-over", "1").await.unwrap();
+    owner.hset("at", "alice", "1").await.unwrap();
+    owner.hset("at", "taken-over", "1").await.unwrap();
     b.hset("at", "taken-over", "2").await.unwrap();
     b.owned().hset("at", "bob", "3").await.unwrap();
-    mine.set("leader", "a").await.unwrap();
-    mine.set("overwritten", "a").await.unwrap();
+    owner.set("leader", "a").await.unwrap();
+    owner.set("overwritten", "a").await.unwrap();
     b.set("overwritten", "b").await.unwrap();
-    mine.incrby("players", 5).await.unwrap();
+    owner.incrby("players", 5).await.unwrap();
     b.owned().incrby("players", 3).await.unwrap();
-    mine.hincrby("rooms", "r1", 7).await.unwrap();
+    owner.hincrby("rooms", "r1", 7).await.unwrap();
     b.incr("games").await.unwrap();
-    mine.incrby("games", 9).await.unwrap();
-    mine.hset("clients", "r1", "4").await.unwrap();
+    owner.incrby("games", 9).await.unwrap();
+    owner.hset("clients", "r1", "4").await.unwrap();
     b.hincrby("clients", "r1", 2).await.unwrap();
     a.sadd("lobby", "shared").await.unwrap();
-    drop((a, mine)); // without a word, as a crash
-    swept(&server, 1).await;
-    assert_eq!(sorted(&b, "lobby").await, ["both", "only-b", "shared", "shared-later"]);
+    drop((a, owner)); // without a word, as a crash
+    wait_for_sweep(&server, 1).await;
+    assert_eq!(sorted_members(&b, "lobby").await, ["both", "only-b", "shared", "shared-later"]);
     let mut at = b.hgetall("at").await.unwrap();
     at.sort();
     assert_eq!(at, [("bob".into(), "3".into()), ("taken-over".into(), "2".into())]);
@@ -59,10 +59,10 @@ async fn a_dead_nodes_entries_are_removed_and_other_entries_stay() {
     assert_eq!(b.hget("clients", "r1").await.unwrap().unwrap(), "2", "an owned value is subtracted like an increment");
     b.leave().await.unwrap();
     let other = server.presence("c").await;
-    assert_eq!(sorted(&other, "lobby").await, ["shared", "shared-later"]);
+    assert_eq!(sorted_members(&other, "lobby").await, ["shared", "shared-later"]);
     assert_eq!(other.exists(["players"]).await, Ok(0));
     other.leave().await.unwrap();
-    let mut left = server.keys_about_owners().await;
+    let mut left = server.ownership_keys().await;
     left.retain(|key| !key.starts_with("headcount:lost:"));
     left.sort();
     assert_eq!(left, ["headcount:run", "headcount:seq"], "nothing is left of owners but the clock");
@@ -74,11 +74,11 @@ async fn leave_removes_owned_entries_before_returning_and_closes_the_handle() {
     let (a, b) = (server.presence("a").await, server.presence("b").await);
     let members: Vec<String> = (0..5_000).map(|n| n.to_string()).collect();
     a.owned().sadd("lobby", &members).await.unwrap();
-    let mut heard = a.subscribe("t").await.unwrap();
+    let mut subscription = a.subscribe("t").await.unwrap();
     let rest = a.clone();
     a.leave().await.unwrap();
     assert_eq!(b.scard("lobby").await, Ok(0));
-    assert_eq!(next(&mut heard).await, None);
+    assert_eq!(next(&mut subscription).await, None);
     assert_eq!(rest.get("k").await, Err(headcount::Error::Closed));
     assert_eq!(rest.owned().set("k", "v").await, Err(headcount::Error::Closed));
     let again = server.presence("a").await;
@@ -98,7 +98,7 @@ async fn dropping_a_sessions_last_handle_removes_only_its_entries() {
     clone.hset("at", "alice", "1").await.unwrap();
     drop(clone);
     until("alice has left", || async { a.exists("at").await == Ok(0) && a.scard("lobby").await == Ok(3) }).await;
-    assert_eq!(sorted(&a, "lobby").await, ["bob", "both", "node's"]);
+    assert_eq!(sorted_members(&a, "lobby").await, ["bob", "both", "node's"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -107,14 +107,14 @@ async fn sessions_end_at_once_and_without_a_heartbeat_for_each() {
     let a = server.options().name("a").lease(Duration::from_hours(1)).connect().await.unwrap();
     // Only three things write the lease table, once each: acquiring the lease, identifying the Redis process, and the
     // first heartbeat.
-    until("the first heartbeat", || async { server.calls("zadd").await == 3 }).await;
+    until("the first heartbeat", || async { server.call_count("zadd").await == 3 }).await;
     for _ in 0..10 {
         let session = a.session();
         session.sadd("lobby", "alice").await.unwrap();
         drop(session);
         until("alice has left", || async { a.exists("lobby").await == Ok(0) }).await;
     }
-    assert_eq!(server.calls("zadd").await, 3);
+    assert_eq!(server.call_count("zadd").await, 3);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -129,7 +129,7 @@ async fn an_owned_value_overwritten_by_another_client_is_not_removed() {
     until("it has expired", || async { b.exists("short").await == Ok(0) }).await;
     server.other(&["SET", "short", "theirs"]).await;
     drop(a);
-    swept(&server, 1).await;
+    wait_for_sweep(&server, 1).await;
     assert_eq!(b.hget("roomcaches", "r1").await.unwrap().unwrap(), "theirs");
     assert_eq!(b.get("k").await.unwrap().unwrap(), "theirs");
     assert_eq!(b.get("short").await.unwrap().unwrap(), "theirs");
@@ -139,15 +139,15 @@ async fn an_owned_value_overwritten_by_another_client_is_not_removed() {
 async fn removed_entries_leave_no_records_and_are_not_restored() {
     let server = Server::start().await;
     let (a, b) = (server.presence("a").await, server.presence("b").await);
-    let mine = a.owned();
-    mine.sadd("lobby", ["by-me", "by-other", "stays"]).await.unwrap();
-    mine.hset("h", "f", "v").await.unwrap();
-    mine.setex("e", "v", 1).await.unwrap();
-    mine.srem("lobby", "by-me").await.unwrap();
+    let owner = a.owned();
+    owner.sadd("lobby", ["by-me", "by-other", "stays"]).await.unwrap();
+    owner.hset("h", "f", "v").await.unwrap();
+    owner.setex("e", "v", 1).await.unwrap();
+    owner.srem("lobby", "by-me").await.unwrap();
     b.srem("lobby", "by-other").await.unwrap();
     b.del("h").await.unwrap();
     until("only one entry is owned", || async {
-        let owned = server.keys_about_owners().await.into_iter().find(|key| key.starts_with("headcount:owned:"));
+        let owned = server.ownership_keys().await.into_iter().find(|key| key.starts_with("headcount:owned:"));
         server.other(&["HLEN", &owned.expect("a owns something")]).await == redis::Value::Int(1)
     })
     .await;
@@ -161,11 +161,11 @@ async fn removed_entries_leave_no_records_and_are_not_restored() {
 async fn a_node_presumed_dead_restores_the_entries_that_were_not_taken_over() {
     let server = Server::start().await;
     let (a, b) = (server.presence("a").await, server.presence("b").await);
-    let mine = a.owned();
-    mine.sadd("lobby", ["alice", "bob"]).await.unwrap();
-    mine.hset("at", "alice", "1").await.unwrap();
-    mine.hset("at", "taken", "1").await.unwrap();
-    mine.incrby("players", 2).await.unwrap();
+    let owner = a.owned();
+    owner.sadd("lobby", ["alice", "bob"]).await.unwrap();
+    owner.hset("at", "alice", "1").await.unwrap();
+    owner.hset("at", "taken", "1").await.unwrap();
+    owner.incrby("players", 2).await.unwrap();
     b.incrby("players", 40).await.unwrap();
     let session = a.session();
     session.sadd("lobby", "in-session").await.unwrap();
@@ -180,24 +180,24 @@ async fn a_node_presumed_dead_restores_the_entries_that_were_not_taken_over() {
         now.is_some_and(|now| now != origin)
     })
     .await;
-    mine.sadd("lobby", "carol").await.unwrap();
+    owner.sadd("lobby", "carol").await.unwrap();
     until("all is as before", || async {
-        sorted(&b, "lobby").await == ["alice", "bob", "carol", "in-session"]
+        sorted_members(&b, "lobby").await == ["alice", "bob", "carol", "in-session"]
             && b.get("players").await.unwrap().is_some_and(|players| players == "42")
             && b.hget("at", "alice").await.unwrap().is_some()
     })
     .await;
-    swept(&server, 2).await;
+    wait_for_sweep(&server, 2).await;
     assert_eq!(b.hget("at", "taken").await.unwrap().unwrap(), "2");
     assert_eq!(
-        sorted(&b, "lobby").await,
+        sorted_members(&b, "lobby").await,
         ["alice", "bob", "carol", "in-session"],
         "sweeping the former origin takes none of it"
     );
     drop(session);
     until("its session can still end", || async { b.scard("lobby").await == Ok(3) }).await;
-    drop((a, mine));
-    swept(&server, 1).await;
+    drop((a, owner));
+    wait_for_sweep(&server, 1).await;
     assert_eq!(b.smembers("lobby").await.unwrap(), Values::default());
     assert_eq!(b.get("players").await.unwrap().unwrap(), "40");
 }
@@ -212,11 +212,11 @@ async fn a_key_with_many_owned_entries_is_deleted_in_few_steps() {
     a.owned().sadd("lobby", &many).await.unwrap();
     let session = b.session();
     session.sadd("lobby", &many[1..]).await.unwrap();
-    let before = server.calls("hdel").await;
+    let before = server.call_count("hdel").await;
     assert_eq!(a.del("lobby").await, Ok(1));
-    let steps = server.calls("hdel").await - before;
+    let steps = server.call_count("hdel").await - before;
     assert!(steps < 100, "{steps} HDEL calls on ownership records block Redis");
-    let mut left = server.keys_about_owners().await;
+    let mut left = server.ownership_keys().await;
     left.retain(|key| key.starts_with("headcount:owned:") || key.starts_with("headcount:rows:"));
     assert_eq!(left, [""; 0]);
 }
@@ -225,30 +225,30 @@ async fn a_key_with_many_owned_entries_is_deleted_in_few_steps() {
 async fn all_owners_are_notified_of_a_deletion_and_keep_their_later_writes() {
     let server = Server::start().await;
     let (a, b) = (server.presence("a").await, server.presence("b").await);
-    let (mine, session) = (b.owned(), b.session());
-    mine.sadd("lobby", ["alice", "carol"]).await.unwrap();
+    let (owner, session) = (b.owned(), b.session());
+    owner.sadd("lobby", ["alice", "carol"]).await.unwrap();
     session.sadd("lobby", ["bob", "dave"]).await.unwrap();
     a.owned().sadd("lobby", "bob").await.unwrap();
     a.del("lobby").await.unwrap();
     session.sadd("lobby", "bob").await.unwrap();
     until("b is notified", || async {
-        !server.keys_about_owners().await.iter().any(|key| key.starts_with("headcount:lost:"))
+        !server.ownership_keys().await.iter().any(|key| key.starts_with("headcount:lost:"))
     })
     .await;
     server.other(&["FLUSHALL"]).await;
     until("b's entries are restored", || async { b.scard("lobby").await != Ok(0) }).await;
-    assert_eq!(sorted(&b, "lobby").await, ["bob"]);
+    assert_eq!(sorted_members(&b, "lobby").await, ["bob"]);
 }
 
 /// Makes a node that owns `lobby: alice` lose its lease and all data, and then the reply to its request for a new
 /// lease. Returns the node and the origin in that request.
-async fn unanswered(server: &Server, proxy: &Proxy) -> (RedisPresence, String) {
+async fn lose_lease_reply(server: &Server, proxy: &Proxy) -> (RedisPresence, String) {
     let a = server.options().host("127.0.0.1", proxy.port).name("a").connect().await.unwrap();
     a.owned().sadd("lobby", "alice").await.unwrap();
     proxy.cut_at("call('HSET', NAMES, name, origin)");
     server.other(&["SCRIPT", "FLUSH"]).await; // so that the script is sent in full
     server.other(&["FLUSHALL"]).await;
-    proxy.was_cut().await;
+    proxy.wait_for_cut().await;
     (a, origin_of_a(server).await)
 }
 
@@ -259,8 +259,8 @@ async fn origin_of_a(server: &Server) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lease_whose_reply_was_lost_is_reused_on_retry() {
     let server = Server::start().await;
-    let proxy = Proxy::before(&server).await;
-    let (a, origin) = unanswered(&server, &proxy).await;
+    let proxy = Proxy::start(&server).await;
+    let (a, origin) = lose_lease_reply(&server, &proxy).await;
     until("a's entries are restored", || async { a.scard("lobby").await == Ok(1) }).await;
     assert_eq!(origin_of_a(&server).await, origin, "under another it would have had to wait for the end of this one");
 }
@@ -268,8 +268,8 @@ async fn a_lease_whose_reply_was_lost_is_reused_on_retry() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lease_that_expired_before_its_reply_is_reacquired_without_loss() {
     let server = Server::start().await;
-    let proxy = Proxy::before(&server).await;
-    let (a, origin) = unanswered(&server, &proxy).await;
+    let proxy = Proxy::start(&server).await;
+    let (a, origin) = lose_lease_reply(&server, &proxy).await;
     server
         .other(&[
             "EVAL",
@@ -281,14 +281,14 @@ async fn a_lease_that_expired_before_its_reply_is_reacquired_without_loss() {
         ])
         .await;
     until("a's entries are restored", || async { a.scard("lobby").await == Ok(1) }).await;
-    swept(&server, 1).await;
+    wait_for_sweep(&server, 1).await;
     assert_eq!(a.scard("lobby").await, Ok(1), "a live node's entries were swept");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connecting_survives_a_disconnect_during_the_lease_request() {
     let server = Server::start().await;
-    let proxy = Proxy::before(&server).await;
+    let proxy = Proxy::start(&server).await;
     proxy.cut_at("call('HSET', NAMES, name, origin)");
     let a = server.options().host("127.0.0.1", proxy.port).name("a").connect().await.unwrap();
     assert_eq!(a.owned().sadd("lobby", "alice").await, Ok(1));
@@ -315,7 +315,7 @@ async fn owned_entries_are_restored_after_repeated_data_loss() {
         flushed.unwrap_or_else(|_| panic!("round {round}: a owns nothing any more"));
     }
     until("a's entries are restored", || async { b.scard("lobby").await == Ok(2) }).await;
-    assert_eq!(sorted(&b, "lobby").await, ["alice", "bob"]);
+    assert_eq!(sorted_members(&b, "lobby").await, ["alice", "bob"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -333,7 +333,7 @@ async fn sweeping_an_expired_counter_leaves_its_key_unchanged() {
     }
     until("they have expired", || async { b.exists(["hits", "rooms", "games"]).await == Ok(0) }).await;
     b.sadd("games", "chess").await.unwrap();
-    swept(&server, 1).await;
+    wait_for_sweep(&server, 1).await;
     assert_eq!(b.exists(["hits", "rooms"]).await, Ok(0));
     assert_eq!(b.smembers("games").await.unwrap(), ["chess"]);
 }
@@ -342,18 +342,18 @@ async fn sweeping_an_expired_counter_leaves_its_key_unchanged() {
 async fn writes_by_others_after_data_loss_survive_the_owners_restore() {
     let server = Server::start().await;
     let (a, b) = (server.presence("a").await, server.presence("b").await);
-    let mine = a.owned();
-    mine.sadd("lobby", ["alice", "bob"]).await.unwrap();
-    mine.hset("at", "alice", "old").await.unwrap();
-    mine.set("leader", "a").await.unwrap();
+    let owner = a.owned();
+    owner.sadd("lobby", ["alice", "bob"]).await.unwrap();
+    owner.hset("at", "alice", "old").await.unwrap();
+    owner.set("leader", "a").await.unwrap();
     let script = "redis.call('FLUSHALL') redis.call('SADD', 'lobby', 'alice') redis.call('HSET', 'at', 'alice', 'new')
         redis.call('SET', 'leader', 'b')";
     server.other(&["EVAL", script, "0"]).await;
     until("a restores the entries that nobody else wrote", || async { b.scard("lobby").await == Ok(2) }).await;
-    swept(&server, 2).await; // b has a lease again too
-    drop((a, mine));
-    swept(&server, 1).await;
-    assert_eq!(sorted(&b, "lobby").await, ["alice"]);
+    wait_for_sweep(&server, 2).await; // b has a lease again too
+    drop((a, owner));
+    wait_for_sweep(&server, 1).await;
+    assert_eq!(sorted_members(&b, "lobby").await, ["alice"]);
     assert_eq!(b.hget("at", "alice").await.unwrap().unwrap(), "new");
     assert_eq!(b.get("leader").await.unwrap().unwrap(), "b");
 }
@@ -369,7 +369,7 @@ async fn a_removal_is_reported_by_heartbeat_however_many_entries_are_owned() {
     a.owned().sadd("z", ["removed", "stays"]).await.unwrap();
     b.srem("z", "removed").await.unwrap();
     until("a is notified", || async {
-        !server.keys_about_owners().await.iter().any(|key| key.starts_with("headcount:lost:"))
+        !server.ownership_keys().await.iter().any(|key| key.starts_with("headcount:lost:"))
     })
     .await;
     server.other(&["FLUSHALL"]).await;

@@ -27,46 +27,49 @@ type Rule = Arc<Mutex<Option<(&'static str, Gate)>>>;
 /// Forwards all traffic to and from Redis, unless a rule applies.
 pub(crate) struct Proxy {
     pub(crate) port: u16,
-    behind: Arc<AtomicU16>,
+    upstream_port: Arc<AtomicU16>,
     rule: Rule,
     released: watch::Sender<bool>,
     cut: Arc<Notify>,
     /// The idle time after which a connection is closed.
     idle: watch::Sender<Duration>,
-    taken: Arc<AtomicUsize>,
+    accepted: Arc<AtomicUsize>,
 }
 
 impl Proxy {
-    pub(crate) async fn before(server: &Server) -> Self {
+    pub(crate) async fn start(server: &Server) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (port, leads_to) = (listener.local_addr().unwrap().port(), Arc::new(AtomicU16::new(server.port)));
+        let (port, target_port) = (listener.local_addr().unwrap().port(), Arc::new(AtomicU16::new(server.port)));
         let (rule, released, cut) = (Rule::default(), watch::Sender::new(false), Arc::new(Notify::new()));
-        let behind = Arc::clone(&leads_to);
-        let (idle, taken) = (watch::Sender::new(Duration::MAX), Arc::new(AtomicUsize::new(0)));
+        let upstream_port = Arc::clone(&target_port);
+        let (idle, accepted) = (watch::Sender::new(Duration::MAX), Arc::new(AtomicUsize::new(0)));
         let proxy = Self {
             port,
-            behind,
+            upstream_port,
             rule: Arc::clone(&rule),
             released: released.clone(),
             cut: Arc::clone(&cut),
             idle: idle.clone(),
-            taken: Arc::clone(&taken),
+            accepted: Arc::clone(&accepted),
         };
         tokio::spawn(async move {
-            while let Ok((here, _)) = listener.accept().await {
-                taken.fetch_add(1, Ordering::Relaxed);
-                let Ok(there) = TcpStream::connect(("127.0.0.1", leads_to.load(Ordering::Relaxed))).await else {
+            while let Ok((client, _)) = listener.accept().await {
+                accepted.fetch_add(1, Ordering::Relaxed);
+                let Ok(upstream) = TcpStream::connect(("127.0.0.1", target_port.load(Ordering::Relaxed))).await else {
                     continue;
                 };
-                let ((asked, reply), (answered, ask)) = (here.into_split(), there.into_split());
+                let ((client_read, client_write), (upstream_read, upstream_write)) =
+                    (client.into_split(), upstream.into_split());
                 let gate = watch::Sender::new(Gate::Open);
-                let requests = requests(asked, ask, Arc::clone(&rule), gate.clone(), idle.subscribe());
-                let answers = answers(answered, reply, gate, released.subscribe(), Arc::clone(&cut));
+                let requests =
+                    forward_requests(client_read, upstream_write, Arc::clone(&rule), gate.clone(), idle.subscribe());
+                let replies =
+                    forward_replies(upstream_read, client_write, gate, released.subscribe(), Arc::clone(&cut));
                 tokio::spawn(async {
-                    tokio::pin!(answers);
+                    tokio::pin!(replies);
                     tokio::select! {
-                        () = &mut answers => {}
-                        is_idle = requests => if !is_idle { answers.await },
+                        () = &mut replies => {}
+                        is_idle = requests => if !is_idle { replies.await },
                     }
                 });
             }
@@ -75,18 +78,18 @@ impl Proxy {
     }
 
     /// Sends new connections to `server`, as after a DNS change.
-    pub(crate) fn lead_to(&self, server: &Server) {
-        self.behind.store(server.port, Ordering::Relaxed);
+    pub(crate) fn redirect_to(&self, server: &Server) {
+        self.upstream_port.store(server.port, Ordering::Relaxed);
     }
 
     /// Closes connections that send nothing for this long, as firewalls and Redis' `timeout` setting do.
-    pub(crate) fn close_idle_after(&self, silence: Duration) {
-        self.idle.send_replace(silence);
+    pub(crate) fn close_idle_after(&self, idle_timeout: Duration) {
+        self.idle.send_replace(idle_timeout);
     }
 
     /// The number of connections accepted so far.
-    pub(crate) fn taken(&self) -> usize {
-        self.taken.load(Ordering::Relaxed)
+    pub(crate) fn accepted(&self) -> usize {
+        self.accepted.load(Ordering::Relaxed)
     }
 
     /// The next request that contains `text` is executed, but its reply is dropped and the connection closed.
@@ -95,7 +98,7 @@ impl Proxy {
     }
 
     /// Waits until a connection has been cut.
-    pub(crate) async fn was_cut(&self) {
+    pub(crate) async fn wait_for_cut(&self) {
         tokio::time::timeout(DEADLINE, self.cut.notified()).await.expect("the request comes");
     }
 
@@ -110,7 +113,7 @@ impl Proxy {
 }
 
 /// Forwards requests until they end. Returns whether the connection must be closed because it is idle.
-async fn requests(
+async fn forward_requests(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
     rule: Rule,
@@ -119,18 +122,18 @@ async fn requests(
 ) -> bool {
     let mut bytes = vec![0; 64 * 1024];
     loop {
-        let silence = *idle.borrow_and_update();
+        let idle_timeout = *idle.borrow_and_update();
         let length = tokio::select! {
             read = from.read(&mut bytes) => match read {
                 Ok(length @ 1..) => length,
                 Ok(0) | Err(_) => return false,
             },
-            () = tokio::time::sleep(silence) => return true,
+            () = tokio::time::sleep(idle_timeout) => return true,
             Ok(()) = idle.changed() => continue,
         };
         let has = |text: &str| bytes[..length].windows(text.len()).any(|part| part == text.as_bytes());
-        if let Some((_, becomes)) = rule.lock().unwrap().take_if(|(text, _)| has(text)) {
-            gate.send_replace(becomes);
+        if let Some((_, next_gate)) = rule.lock().unwrap().take_if(|(text, _)| has(text)) {
+            gate.send_replace(next_gate);
         }
         if to.write_all(&bytes[..length]).await.is_err() {
             return false;
@@ -138,7 +141,7 @@ async fn requests(
     }
 }
 
-async fn answers(
+async fn forward_replies(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
     gate: watch::Sender<Gate>,

@@ -6,7 +6,7 @@ use headcount::{Asked, Node, RedisNode, RequestError};
 
 use crate::server::{DEADLINE, Server, until};
 
-async fn nodes<const N: usize>(server: &Server) -> [RedisNode; N] {
+async fn start_nodes<const N: usize>(server: &Server) -> [RedisNode; N] {
     let mut nodes = Vec::new();
     for index in 0..N {
         nodes.push(Node::builder(format!("n{index}")).redis(server.options()).start().await.unwrap());
@@ -17,8 +17,8 @@ async fn nodes<const N: usize>(server: &Server) -> [RedisNode; N] {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_node_that_serves_a_name_replies_and_is_known_once_it_serves() {
     let server = Server::start().await;
-    let nodes: [RedisNode; 3] = nodes(&server).await;
-    let double = async |asked: Asked<u64>| asked.value * 2;
+    let nodes: [RedisNode; 3] = start_nodes(&server).await;
+    let double = async |request: Asked<u64>| request.value * 2;
     let first = nodes[1].requests().serve("double", double).await.unwrap();
     assert_eq!(nodes[0].requests().ask::<u64>("n1", "double", &4_u64).await, Ok(8));
     let _second = nodes[2].requests().serve("double", double).await.unwrap();
@@ -39,12 +39,12 @@ async fn every_node_that_serves_a_name_replies_and_is_known_once_it_serves() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_to_a_node_that_died_or_left_fails_before_the_deadline() {
     let server = Server::start().await;
-    let [asker, leaver, killed] = nodes(&server).await;
+    let [caller, leaver, killed] = start_nodes(&server).await;
     let mut serving = Vec::new();
     for node in [&leaver, &killed] {
         serving.push(node.requests().serve("never", async |_: Asked<u64>| std::future::pending::<u64>().await).await);
     }
-    let requests = asker.requests().timeout(Duration::from_hours(1));
+    let requests = caller.requests().timeout(Duration::from_hours(1));
     let mut replies = requests.ask_all::<u64>("never", &1_u64).unwrap();
     assert_eq!(replies.expected(), 2);
     leaver.leave().await.unwrap();

@@ -25,7 +25,7 @@ pub(crate) struct Server {
     process: Child,
     pub(crate) port: u16,
     directory: TempDir,
-    extra: Vec<String>,
+    extra_args: Vec<String>,
 }
 
 impl Server {
@@ -33,18 +33,18 @@ impl Server {
         Self::start_with(&[]).await
     }
 
-    pub(crate) async fn start_with(extra: &[&str]) -> Self {
-        let server = Self::start_silent(free_port(), extra);
-        server.wait_until_it_serves().await;
+    pub(crate) async fn start_with(extra_args: &[&str]) -> Self {
+        let server = Self::start_without_waiting(free_port(), extra_args);
+        server.wait_until_listening().await;
         server
     }
 
     /// Starts one without waiting until it serves.
-    pub(crate) fn start_silent(port: u16, extra: &[&str]) -> Self {
+    pub(crate) fn start_without_waiting(port: u16, extra_args: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let extra: Vec<String> = extra.iter().map(|&word| word.to_owned()).collect();
-        let process = spawn(port, &directory, &extra);
-        Self { process, port, directory, extra }
+        let extra_args: Vec<String> = extra_args.iter().map(|&arg| arg.to_owned()).collect();
+        let process = spawn(port, &directory, &extra_args);
+        Self { process, port, directory, extra_args }
     }
 
     /// Kills it like a crash, which loses all unsaved data.
@@ -54,16 +54,16 @@ impl Server {
     }
 
     /// Starts it again: empty, or with what it had at its last `SAVE`.
-    pub(crate) async fn start_again(&mut self) {
-        self.process = spawn(self.port, &self.directory, &self.extra);
-        self.wait_until_it_serves().await;
+    pub(crate) async fn restart(&mut self) {
+        self.process = spawn(self.port, &self.directory, &self.extra_args);
+        self.wait_until_listening().await;
     }
 
     pub(crate) fn socket(&self) -> std::path::PathBuf {
         self.directory.path().join("socket")
     }
 
-    async fn wait_until_it_serves(&self) {
+    async fn wait_until_listening(&self) {
         let serving = async {
             while tokio::net::TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).await.is_err() {
                 tokio::time::sleep(Duration::from_millis(10)).await;
@@ -78,7 +78,7 @@ impl Server {
     }
 
     /// Starts one with the ACL user from the manual, and returns options for that user.
-    pub(crate) async fn with_least_rights() -> (Self, RedisBuilder) {
+    pub(crate) async fn with_minimal_acl() -> (Self, RedisBuilder) {
         let (_, command) = include_str!("../../../docs/redis.md").split_once("redis-cli ACL SETUSER").unwrap();
         let command = format!("--user {}", command.split("```").next().unwrap().replace(['\'', '\\'], ""));
         let server = Self::start_with(&command.split_whitespace().collect::<Vec<_>>()).await;
@@ -91,13 +91,13 @@ impl Server {
     }
 
     /// Runs a command as another client.
-    pub(crate) async fn other(&self, words: &[&str]) -> redis::Value {
+    pub(crate) async fn other(&self, args: &[&str]) -> redis::Value {
         let client = redis::Client::open(("127.0.0.1", self.port)).unwrap();
         // Redis may be paused for longer than the client's default timeout.
         let config = redis::AsyncConnectionConfig::new().set_connection_timeout(Some(DEADLINE));
         let config = config.set_response_timeout(Some(DEADLINE));
         let mut connection = client.get_multiplexed_async_connection_with_config(&config).await.unwrap();
-        redis::cmd(words[0]).arg(&words[1..]).query_async(&mut connection).await.unwrap()
+        redis::cmd(args[0]).arg(&args[1..]).query_async(&mut connection).await.unwrap()
     }
 
     /// The origin under which a node holds its lease.
@@ -106,7 +106,7 @@ impl Server {
     }
 
     /// Waits for two more heartbeats of a node, after which it knows of all earlier changes.
-    pub(crate) async fn beats(&self, name: &str) {
+    pub(crate) async fn wait_for_heartbeats(&self, name: &str) {
         let origin = self.origin(name).await.unwrap();
         for _ in 0..2 {
             let before = self.other(&["ZSCORE", "headcount:leases", &origin]).await;
@@ -121,13 +121,13 @@ impl Server {
     }
 
     /// Makes it a replica of `primary`, and waits until it is in sync.
-    pub(crate) async fn follow(&self, primary: &Self) {
+    pub(crate) async fn replicate_from(&self, primary: &Self) {
         self.other(&["REPLICAOF", "127.0.0.1", &primary.port.to_string()]).await;
         until("it syncs", || async { self.info("replication").await.contains("master_link_status:up") }).await;
     }
 
     /// Makes it a primary.
-    pub(crate) async fn lead(&self) {
+    pub(crate) async fn promote(&self) {
         self.other(&["REPLICAOF", "NO", "ONE"]).await;
     }
 
@@ -136,14 +136,14 @@ impl Server {
     }
 
     /// How often Redis has executed a command, named as in `INFO commandstats`.
-    pub(crate) async fn calls(&self, command: &str) -> u64 {
+    pub(crate) async fn call_count(&self, command: &str) -> u64 {
         let info = self.info("commandstats").await;
         let counted = info.lines().find_map(|line| line.strip_prefix(&format!("cmdstat_{command}:calls=")));
         counted.map_or(0, |counted| counted.split(',').next().unwrap().parse().unwrap())
     }
 
     /// All keys that hold ownership records.
-    pub(crate) async fn keys_about_owners(&self) -> Vec<String> {
+    pub(crate) async fn ownership_keys(&self) -> Vec<String> {
         redis::from_redis_value(self.other(&["KEYS", "headcount:*"]).await).unwrap()
     }
 }
@@ -156,14 +156,14 @@ impl Drop for Server {
     }
 }
 
-fn spawn(port: u16, directory: &TempDir, extra: &[String]) -> Child {
+fn spawn(port: u16, directory: &TempDir, extra_args: &[String]) -> Child {
     // This selects another server binary, for example a different version.
     let program = std::env::var_os("HEADCOUNT_REDIS_SERVER").unwrap_or_else(|| "redis-server".into());
     let mut command = Command::new(program);
     command.args(["--bind", "127.0.0.1", "--save", "", "--appendonly", "no", "--daemonize", "no"]);
     command.args(["--unixsocket", "socket", "--port", &port.to_string()]);
     // Redis 6.2 opens its log before it enters its directory.
-    command.arg("--logfile").arg(directory.path().join("log")).arg("--dir").arg(directory.path()).args(extra);
+    command.arg("--logfile").arg(directory.path().join("log")).arg("--dir").arg(directory.path()).args(extra_args);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let hint =
         "`redis-server` 6.2 or later is needed for these tests; install it, for example: apt-get install redis-server";

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use headcount::{Error, Presence};
 
-use crate::ownership::swept;
+use crate::ownership::wait_for_sweep;
 use crate::server::{DEADLINE, Server, until};
 
 /// A Lua script as the backend sends it.
@@ -37,9 +37,9 @@ async fn live_nodes_renew_their_leases_during_a_large_sweep() {
     let origins = async || [server.origin("a").await, server.origin("b").await];
     let before = origins().await;
     drop((dead, session));
-    swept(&server, 2).await;
-    server.beats("a").await;
-    server.beats("b").await;
+    wait_for_sweep(&server, 2).await;
+    server.wait_for_heartbeats("a").await;
+    server.wait_for_heartbeats("b").await;
     assert_eq!(origins().await, before, "a living node lost its lease");
     until("all entries are swept", || async { nodes[0].exists(["lobby:0", "session:5"]).await == Ok(0) }).await;
 }
@@ -49,10 +49,10 @@ async fn a_sweep_ends_only_leases_that_expired_before_the_sweepers_renewal() {
     let server = Server::start().await;
     let now: (i64, i64) = redis::from_redis_value(server.other(&["TIME"]).await).unwrap();
     let now = now.0 * 1000;
-    let lease = |origin: &'static str, till: i64| (origin, till.to_string());
+    let lease = |origin: &'static str, deadline: i64| (origin, deadline.to_string());
     let leases = [lease("dead", now - 9000), lease("living", now - 1000), lease("sweeper", now + 900_000)];
-    for (origin, till) in &leases {
-        server.other(&["ZADD", "headcount:leases", till, origin]).await;
+    for (origin, deadline) in &leases {
+        server.other(&["ZADD", "headcount:leases", deadline, origin]).await;
     }
     let renewed = (now - 5000).to_string();
     let sweep = ["EVAL", script!("sweep.lua"), "1", "headcount:", "", "500", "sweeper", &renewed];
@@ -79,8 +79,8 @@ async fn a_redis_pause_of_a_third_of_a_lease_expires_no_lease() {
     let before = origins().await;
     for _ in 0..4 {
         server.other(&["CLIENT", "PAUSE", "400", "ALL"]).await;
-        server.beats("a").await;
-        server.beats("b").await;
+        server.wait_for_heartbeats("a").await;
+        server.wait_for_heartbeats("b").await;
     }
     assert_eq!(origins().await, before);
 }

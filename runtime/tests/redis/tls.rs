@@ -8,7 +8,7 @@ use crate::ports::free_port;
 use crate::server::{Server, next};
 
 /// A server with a self-signed certificate, which listens on a TLS port and a plain port.
-struct Secured {
+struct TlsServer {
     server: Server,
     port: u16,
     certificate: String,
@@ -20,25 +20,25 @@ fn certificate() -> rcgen::CertifiedKey<rcgen::KeyPair> {
 }
 
 /// Installs a process-wide crypto provider, as another crate might. TLS cannot work with this one.
-fn install_useless_cryptography() {
-    let useless =
+fn install_broken_provider() {
+    let broken =
         rustls::crypto::CryptoProvider { cipher_suites: Vec::new(), ..rustls::crypto::ring::default_provider() };
     // Another test of this process may have done it.
-    let _ = useless.install_default();
+    let _ = broken.install_default();
 }
 
-async fn secured() -> Secured {
-    install_useless_cryptography();
+async fn start_tls_server() -> TlsServer {
+    install_broken_provider();
     let files = tempfile::tempdir().unwrap();
-    let made = certificate();
+    let generated = certificate();
     let (certificate, key) = (files.path().join("certificate.pem"), files.path().join("key.pem"));
-    std::fs::write(&certificate, made.cert.pem()).unwrap();
-    std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
+    std::fs::write(&certificate, generated.cert.pem()).unwrap();
+    std::fs::write(&key, generated.signing_key.serialize_pem()).unwrap();
     let port = free_port();
-    let words = ["--tls-port", &port.to_string(), "--tls-auth-clients", "no"].map(str::to_owned);
-    let named = ["--tls-cert-file", certificate.to_str().unwrap(), "--tls-key-file", key.to_str().unwrap()];
-    let extra: Vec<&str> = words.iter().map(String::as_str).chain(named).collect();
-    Secured { server: Server::start_with(&extra).await, port, certificate: made.cert.pem(), files }
+    let port_args = ["--tls-port", &port.to_string(), "--tls-auth-clients", "no"].map(str::to_owned);
+    let file_args = ["--tls-cert-file", certificate.to_str().unwrap(), "--tls-key-file", key.to_str().unwrap()];
+    let extra: Vec<&str> = port_args.iter().map(String::as_str).chain(file_args).collect();
+    TlsServer { server: Server::start_with(&extra).await, port, certificate: generated.cert.pem(), files }
 }
 
 fn message(error: &Error) -> &str {
@@ -48,15 +48,14 @@ fn message(error: &Error) -> &str {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_messages_and_pops_go_over_tls() {
-    let secured = secured().await;
-    let options =
-        RedisPresence::builder().host("127.0.0.1", secured.port).root_certificates(secured.certificate.as_str());
+    let tls = start_tls_server().await;
+    let options = RedisPresence::builder().host("127.0.0.1", tls.port).root_certificates(tls.certificate.as_str());
     let presence = options.name("a").connect().await.unwrap();
     presence.owned().sadd("lobby", "alice").await.unwrap();
     assert_eq!(presence.smembers("lobby").await.unwrap(), ["alice"]);
-    let mut heard = presence.subscribe("t").await.unwrap();
+    let mut subscription = presence.subscribe("t").await.unwrap();
     presence.publish("t", "m").await.unwrap();
-    assert!(matches!(next(&mut heard).await, Some(Event::Message { payload, .. }) if payload == "m"));
+    assert!(matches!(next(&mut subscription).await, Some(Event::Message { payload, .. }) if payload == "m"));
     presence.rpush("jobs", "one").await.unwrap();
     let popped = presence.blpop("jobs", std::time::Duration::from_secs(30)).await.unwrap();
     assert_eq!(popped.unwrap().1, "one");
@@ -65,18 +64,18 @@ async fn commands_messages_and_pops_go_over_tls() {
 
 #[tokio::test]
 async fn an_untrusted_certificate_or_a_tls_mismatch_is_rejected() {
-    let secured = secured().await;
+    let tls = start_tls_server().await;
     let other = certificate().cert.pem();
-    let error = RedisPresence::builder().host("127.0.0.1", secured.port).root_certificates(other).connect().await;
+    let error = RedisPresence::builder().host("127.0.0.1", tls.port).root_certificates(other).connect().await;
     let error = error.unwrap_err();
     assert!(message(&error).contains("certificate"), "{error}");
-    let by_the_system = RedisPresence::builder().url(format!("rediss://127.0.0.1:{}", secured.port)).connect().await;
-    let error = by_the_system.unwrap_err();
+    let system_roots = RedisPresence::builder().url(format!("rediss://127.0.0.1:{}", tls.port)).connect().await;
+    let error = system_roots.unwrap_err();
     assert!(message(&error).contains("certificate"), "{error}");
-    let plain = RedisPresence::builder().host("127.0.0.1", secured.port).connect().await.unwrap_err();
-    assert!(message(&plain).contains(&format!("127.0.0.1:{}", secured.port)), "{plain}");
-    let towards_plain = RedisPresence::builder().host("127.0.0.1", secured.server.port).tls(true).connect().await;
-    let error = towards_plain.unwrap_err();
+    let plain = RedisPresence::builder().host("127.0.0.1", tls.port).connect().await.unwrap_err();
+    assert!(message(&plain).contains(&format!("127.0.0.1:{}", tls.port)), "{plain}");
+    let to_plain_port = RedisPresence::builder().host("127.0.0.1", tls.server.port).tls(true).connect().await;
+    let error = to_plain_port.unwrap_err();
     assert!(message(&error).contains("cannot be reached") && message(&error).contains("`rediss://` is TLS"), "{error}");
     let garbage = RedisPresence::builder().root_certificates("no certificate").connect().await.unwrap_err();
     assert!(message(&garbage).contains("BEGIN CERTIFICATE"), "{garbage}");
@@ -84,12 +83,12 @@ async fn an_untrusted_certificate_or_a_tls_mismatch_is_rejected() {
 
 #[tokio::test]
 async fn a_node_takes_the_certificates_from_the_file_that_its_settings_name() {
-    let secured = secured().await;
+    let tls = start_tls_server().await;
     let settings = |file: &str| -> Config {
-        let file = secured.files.path().join(file);
+        let file = tls.files.path().join(file);
         let text = format!(
             "backend = \"rediss://127.0.0.1:{}/0\"\n[redis]\nroot_certificates = {file:?}\nlease = \"1s\"\n",
-            secured.port
+            tls.port
         );
         Layers::new().text("h.toml", &text).unwrap().finish().unwrap()
     };

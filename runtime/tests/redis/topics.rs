@@ -41,18 +41,18 @@ async fn dropping_the_last_subscriber_unsubscribes_from_redis() {
     drop(session);
     assert_eq!(next(&mut of_session).await, None);
     crate::server::until("Redis forgets it", || async { a.channels(None).await.unwrap().is_empty() }).await;
-    let mut anew = a.subscribe("t").await.unwrap();
+    let mut resubscribed = a.subscribe("t").await.unwrap();
     a.publish("t", "m").await.unwrap();
-    assert_eq!(next(&mut anew).await, Some(message("t", None, "m")));
+    assert_eq!(next(&mut resubscribed).await, Some(message("t", None, "m")));
 }
 
 #[tokio::test]
 async fn a_subscription_ends_with_the_last_handle() {
     let server = Server::start().await;
     let a = server.presence("a").await;
-    let mut heard = a.subscribe("t").await.unwrap();
+    let mut subscription = a.subscribe("t").await.unwrap();
     drop(a);
-    assert_eq!(next(&mut heard).await, None);
+    assert_eq!(next(&mut subscription).await, None);
 }
 
 #[tokio::test]
@@ -92,11 +92,11 @@ async fn a_forbidden_topic_is_rejected_without_affecting_others() {
     let server = Server::start().await;
     server.other(&["ACL", "SETUSER", "some", "on", ">p", "~*", "resetchannels", "&ok*", "+@all"]).await;
     let a = server.options().user("some").password("p").connect().await.unwrap();
-    let mut heard = a.subscribe("ok:1").await.unwrap();
+    let mut subscription = a.subscribe("ok:1").await.unwrap();
     let refused = a.subscribe("bad").await.unwrap_err().to_string();
     assert!(refused.contains("NOPERM") && refused.contains("ACL"), "{refused}");
     a.publish("ok:1", "m").await.unwrap();
-    assert_eq!(next(&mut heard).await, Some(message("ok:1", None, "m")));
+    assert_eq!(next(&mut subscription).await, Some(message("ok:1", None, "m")));
     let mut later = a.subscribe("ok:2").await.unwrap();
     a.publish("ok:2", "m").await.unwrap();
     assert_eq!(next(&mut later).await, Some(message("ok:2", None, "m")));
@@ -109,7 +109,7 @@ async fn a_flooded_subscriber_gets_a_gap_and_can_still_subscribe() {
     let mut limits = Limits::default();
     limits.peer_queue_bytes = 16 * 1024;
     let redis = server.options().limits(limits).connect().await.unwrap();
-    let mut heard = redis.subscribe("flood").await.unwrap();
+    let mut subscription = redis.subscribe("flood").await.unwrap();
     // This process does nothing else while publishing, so all buffered messages then arrive at once.
     let port = server.port;
     let publish = move || {
@@ -124,8 +124,8 @@ async fn a_flooded_subscriber_gets_a_gap_and_can_still_subscribe() {
     };
     std::thread::spawn(publish).join().unwrap();
     let mut other = redis.subscribe("other").await.unwrap();
-    let is_told = async { while next(&mut heard).await != Some(Event::Gap { missed: None }) {} };
-    is_told.await;
+    let gap_received = async { while next(&mut subscription).await != Some(Event::Gap { missed: None }) {} };
+    gap_received.await;
     redis.publish("other", "m").await.unwrap();
     while next(&mut other).await != Some(message("other", None, "m")) {}
 }

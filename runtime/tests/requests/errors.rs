@@ -8,13 +8,13 @@ use futures::FutureExt;
 use headcount::{Asked, Limits, RequestError, ServeError};
 use serde::Serialize;
 
-use crate::nodes::{LONG, all, name, nodes};
+use crate::nodes::{TIMEOUT, collect_replies, name, nodes};
 use crate::wait::until;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_request_to_an_unknown_node_or_name_fails_at_once_unexecuted() {
     let [a, b] = nodes(Limits::default()).await;
-    let requests = a.requests().timeout(LONG);
+    let requests = a.requests().timeout(TIMEOUT);
     let _serving = b.requests().serve("served", async |_: Asked<()>| ()).await.unwrap();
 
     let not_served = RequestError::NotServed { node: name("n1"), name: "other".into() };
@@ -30,7 +30,7 @@ async fn a_request_to_an_unknown_node_or_name_fails_at_once_unexecuted() {
     let replies = requests.ask_each::<()>(["n0", "n1", "n7"].map(name), "served", &()).unwrap();
     assert_eq!(replies.expected(), 3);
     let expected = [("n0".to_owned(), Err(itself)), ("n1".to_owned(), Ok(())), ("n7".to_owned(), Err(unknown("n7")))];
-    assert_eq!(all(replies).await, expected);
+    assert_eq!(collect_replies(replies).await, expected);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -54,16 +54,16 @@ async fn a_name_has_one_handler_per_node_until_it_is_dropped() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_panicking_handler_fails_only_its_own_request() {
     let [a, b] = nodes(Limits::default()).await;
-    let before = |asked: Asked<u32>| {
-        assert_ne!(asked.value, 1, "intentional panic in the call");
+    let panicking = |request: Asked<u32>| {
+        assert_ne!(request.value, 1, "intentional panic in the call");
         async move {
-            assert_ne!(asked.value, 2, "intentional panic in the task");
-            asked.value
+            assert_ne!(request.value, 2, "intentional panic in the task");
+            request.value
         }
     };
-    let _serving = b.requests().serve("careful", before).await.unwrap();
+    let _serving = b.requests().serve("careful", panicking).await.unwrap();
     for (value, fails) in [(0, false), (1, true), (2, true), (3, false)] {
-        let reply = a.requests().timeout(LONG).ask::<u32>("n1", "careful", &value).await;
+        let reply = a.requests().timeout(TIMEOUT).ask::<u32>("n1", "careful", &value).await;
         let failed = RequestError::HandlerFailed { node: name("n1") };
         assert!(failed.may_have_been_executed());
         assert_eq!(reply, if fails { Err(failed) } else { Ok(value) });
@@ -75,7 +75,7 @@ async fn oversized_requests_and_replies_are_refused() {
     let mut limits = Limits::default();
     limits.max_message_bytes = 1_000;
     let [a, b] = nodes(limits).await;
-    let zeros = async |asked: Asked<Bytes>| vec![0_u8; if asked.value.len() == 1_000 { 1_001 } else { 1_000 }];
+    let zeros = async |request: Asked<Bytes>| vec![0_u8; if request.value.len() == 1_000 { 1_001 } else { 1_000 }];
     let _serving = b.requests().serve_bytes("zeros", zeros).await.unwrap();
     let ask = async |bytes: usize| a.requests().ask_bytes("n1", "zeros", vec![0; bytes]).await;
     assert_eq!(ask(999).await.unwrap().len(), 1_000);
@@ -97,7 +97,7 @@ struct Flat {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_type_mismatch_in_a_request_or_reply_is_an_error() {
     let [a, b] = nodes(Limits::default()).await;
-    let _serving = b.requests().serve("length", async |asked: Asked<String>| asked.value.len()).await.unwrap();
+    let _serving = b.requests().serve("length", async |request: Asked<String>| request.value.len()).await.unwrap();
     let refused = a.requests().ask::<usize>("n1", "length", &(1_u8, "x")).await.unwrap_err();
     assert!(matches!(refused, RequestError::NotUnderstood { .. }) && !refused.may_have_been_executed(), "{refused}");
     let refused = b.requests().ask::<usize>("n1", "length", &4).await.unwrap_err();
@@ -122,7 +122,7 @@ async fn open_and_concurrently_handled_requests_are_limited() {
     };
     let _slow = b.requests().serve("slow", wait).await.unwrap();
     let _quick = b.requests().serve("quick", async |_: Asked<()>| ()).await.unwrap();
-    let requests = a.requests().timeout(LONG);
+    let requests = a.requests().timeout(TIMEOUT);
 
     let three: Vec<_> = (0..3).map(|_| requests.ask_all::<()>("slow", &()).unwrap()).collect();
     let busy = RequestError::Busy { node: name("n1"), name: "slow".into(), limit: 3 };
@@ -147,7 +147,7 @@ async fn open_and_concurrently_handled_requests_are_limited() {
 
     release.send_replace(true);
     for replies in three {
-        assert_eq!(all(replies).await, [("n1".to_owned(), Ok(()))]);
+        assert_eq!(collect_replies(replies).await, [("n1".to_owned(), Ok(()))]);
     }
     assert_eq!(requests.ask::<()>("n1", "slow", &()).await, Ok(()), "slots are free again");
 }

@@ -1,18 +1,18 @@
 //! Requests between real nodes on loopback.
 //!
-//! - `asking`: values, ordering, causality and concurrency
+//! - `replies`: values, ordering, causality and concurrency
 //! - `errors`: each immediate error
-//! - `losing`: crashed nodes, deadlines and cancellation
+//! - `no_reply`: crashed nodes, deadlines and cancellation
 //! - `topics`: requests are invisible to pub/sub
 //! - `nodes`: shared helpers
 
 // The helpers are test code too.
 #![allow(clippy::unwrap_used)]
 
-mod asking;
 mod errors;
-mod losing;
+mod no_reply;
 mod nodes;
+mod replies;
 mod topics;
 #[path = "../wait/mod.rs"]
 mod wait;

@@ -7,7 +7,7 @@ use headcount::{Config, Limits, MemberState, Node, NodeId, Replies, RequestError
 use crate::wait::until;
 
 /// A timeout that only a failing test reaches.
-pub(crate) const LONG: Duration = Duration::from_mins(1);
+pub(crate) const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Nodes `n0`, `n1` and so on, each linked to all others.
 pub(crate) async fn nodes<const N: usize>(limits: Limits) -> [Node; N] {
@@ -33,7 +33,7 @@ pub(crate) fn name(node: &str) -> NodeId {
 }
 
 /// All results of a request, by node.
-pub(crate) async fn all<R>(mut replies: Replies<R>) -> Vec<(String, Result<R, RequestError>)> {
+pub(crate) async fn collect_replies<R>(mut replies: Replies<R>) -> Vec<(String, Result<R, RequestError>)> {
     let mut results = Vec::new();
     while let Some((node, result)) = replies.recv().await {
         results.push((node.to_string(), result));

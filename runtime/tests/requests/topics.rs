@@ -8,14 +8,14 @@ use crate::nodes::nodes;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn patterns_and_channels_see_nothing_of_requests() {
     let [a, b] = nodes(Limits::default()).await;
-    let mut heard = Vec::new();
+    let mut subscribers = Vec::new();
     for node in [&a, &b] {
         for pattern in ["*", "?*", "[^x]*", "*a*"] {
-            heard.push(node.presence().psubscribe(pattern).await.unwrap());
+            subscribers.push(node.presence().psubscribe(pattern).await.unwrap());
         }
     }
     let subscriptions = b.stats().presence.subscriptions;
-    let _serving = b.requests().serve("served", async |asked: Asked<u32>| asked.value).await.unwrap();
+    let _serving = b.requests().serve("served", async |request: Asked<u32>| request.value).await.unwrap();
     for n in 0..100_u32 {
         assert_eq!(a.requests().ask("n1", "served", &n).await, Ok(n));
         assert_eq!(b.requests().ask("n1", "served", &n).await, Ok(n));
@@ -27,7 +27,7 @@ async fn patterns_and_channels_see_nothing_of_requests() {
     }
     // This message is ordered after everything that the requests sent.
     a.presence().publish("last", "m").await.unwrap();
-    for subscription in &mut heard {
+    for subscription in &mut subscribers {
         let event = subscription.recv().await;
         assert!(matches!(&event, Some(headcount::Event::Message { topic, .. }) if topic == "last"), "{event:?}");
         assert_eq!(subscription.recv().now_or_never(), None);

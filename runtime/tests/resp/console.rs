@@ -75,16 +75,16 @@ fn printed(frame: wire::Frame) -> String {
 
 #[tokio::test]
 async fn every_command_of_the_table_replies_as_at_the_port_or_asks_for_a_connection() {
-    let nodes = [alone(), without_port()];
+    let nodes = [single_node(), without_port()];
     let mut port = connect(&nodes[0]);
     let console = console(&nodes[1]).await;
-    let table = port.tell("COMMAND").frame().unwrap().items();
+    let table = port.send_command("COMMAND").read_frame().unwrap().items();
     assert!(table.len() > 130);
     for about in table.into_iter().map(wire::Frame::items) {
         let name = about[0].clone().text();
         let line = sample(&name, about[1].to_string()[1..].parse().unwrap());
         for setup in ["FLUSHALL", "SET string 1", "HSET hash 1 1", "SADD set 1", "RPUSH list 1"] {
-            port.ask(setup);
+            port.call(setup);
             console.ask(setup).await.unwrap();
         }
         let reply = console.ask(&line).await.unwrap();
@@ -105,7 +105,7 @@ async fn every_command_of_the_table_replies_as_at_the_port_or_asks_for_a_connect
             }
             _ => {
                 assert!(!reply.starts_with("(error)"), "{line}: {reply}");
-                assert_eq!(reply, printed(port.tell(&line).frame().unwrap()), "{line}");
+                assert_eq!(reply, printed(port.send_command(&line).read_frame().unwrap()), "{line}");
             }
         }
     }
@@ -142,7 +142,7 @@ async fn the_console_needs_no_redis_password_and_is_not_counted_as_a_redis_clien
     expect(&console(&node).await, &script).await;
     let stats = node.stats().presence;
     assert_eq!((stats.resp_connections, stats.resp_commands, stats.resp_refused), (0, 0, 0));
-    assert!(connect(&node).ask("TYPE a").starts_with("-NOAUTH"));
+    assert!(connect(&node).call("TYPE a").starts_with("-NOAUTH"));
 }
 
 #[tokio::test]

@@ -8,11 +8,11 @@ use super::*;
 
 #[test]
 fn a_client_may_send_a_whole_pipeline_before_it_reads() {
-    let node = alone();
-    let (mut client, word) = (connect(&node), "x".repeat(200));
-    client.send(format!("ECHO {word}\r\nINCR n\r\n").repeat(100_000));
+    let node = single_node();
+    let (mut client, payload) = (connect(&node), "x".repeat(200));
+    client.send(format!("ECHO {payload}\r\nINCR n\r\n").repeat(100_000));
     for n in 1..=100_000 {
-        assert_eq!((client.frame().unwrap().text(), client.hear()), (word.clone(), format!(":{n}")));
+        assert_eq!((client.read_frame().unwrap().text(), client.read_reply()), (payload.clone(), format!(":{n}")));
     }
 }
 
@@ -20,19 +20,19 @@ fn a_client_may_send_a_whole_pipeline_before_it_reads() {
 #[test]
 fn thousands_of_subscribers_receive_a_message_and_leak_nothing() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let node = alone();
-    let most = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX).min(22_000);
-    setrlimit(Resource::Nofile, Rlimit { current: Some(most), ..getrlimit(Resource::Nofile) }).unwrap();
+    let node = single_node();
+    let max_files = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX).min(22_000);
+    setrlimit(Resource::Nofile, Rlimit { current: Some(max_files), ..getrlimit(Resource::Nofile) }).unwrap();
     // Both ends of a connection count against this process's file limit. If it allows, this reaches the 10,000
     // connections that a node accepts.
-    let mut clients: Vec<Client> = (0..(most - most / 11) / 2).map(|_| connect(&node)).collect();
+    let mut clients: Vec<Client> = (0..(max_files - max_files / 11) / 2).map(|_| connect(&node)).collect();
     let mut publisher = clients.pop().unwrap();
     for client in &mut clients {
-        client.tell("SUBSCRIBE news");
+        client.send_command("SUBSCRIBE news");
     }
-    assert!(clients.iter_mut().all(|client| client.hear() == r#"*["subscribe" "news" :1]"#));
-    assert_eq!(publisher.ask("PUBLISH news x"), format!(":{}", clients.len()));
-    assert!(clients.iter_mut().all(|client| client.hear() == r#"*["message" "news" "x"]"#));
+    assert!(clients.iter_mut().all(|client| client.read_reply() == r#"*["subscribe" "news" :1]"#));
+    assert_eq!(publisher.call("PUBLISH news x"), format!(":{}", clients.len()));
+    assert!(clients.iter_mut().all(|client| client.read_reply() == r#"*["message" "news" "x"]"#));
     drop(clients);
     until(
         "all are gone",
@@ -42,27 +42,28 @@ fn thousands_of_subscribers_receive_a_message_and_leak_nothing() {
 
 #[test]
 fn a_large_binary_message_keeps_its_place_between_small_ones() {
-    let nodes = three();
+    let nodes = three_nodes();
     let [mut subscriber, mut publisher, _] = nodes.each_ref().map(connect);
-    subscriber.ask("SUBSCRIBE news");
+    subscriber.call("SUBSCRIBE news");
     let payloads = [vec![0], (0..=255).cycle().take(10_000_000).collect(), b"\r\n".to_vec()];
     for payload in &payloads {
-        publisher.send(wire::packed(&[b"PUBLISH", &b"news"[..], payload]));
+        publisher.send(wire::encode_command(&[b"PUBLISH", &b"news"[..], payload]));
     }
     for payload in payloads {
-        assert!(subscriber.frame().unwrap().items().pop() == Some(wire::Frame::Bulk(payload)));
+        assert!(subscriber.read_frame().unwrap().items().pop() == Some(wire::Frame::Bulk(payload)));
     }
 }
 
 #[test]
 fn a_large_sorted_set_is_a_leaderboard_and_reflects_every_writer() {
-    let node = alone();
+    let node = single_node();
     let mut client = connect(&node);
-    client.ask(&format!("ZADD wins {}", (0..1000).map(|n| format!("{} p{n:03}", n / 2)).collect::<Vec<_>>().join(" ")));
-    play(&mut client, r#"ZREVRANGE wins 0 2 -> *["p999" "p998" "p997"]"#);
+    client
+        .call(&format!("ZADD wins {}", (0..1000).map(|n| format!("{} p{n:03}", n / 2)).collect::<Vec<_>>().join(" ")));
+    assert_replies(&mut client, r#"ZREVRANGE wins 0 2 -> *["p999" "p998" "p997"]"#);
     assert_eq!(node.stats().presence.watches, 1, "its order is kept");
     block_on(node.presence().hincrby("wins", "p000", 1000)).unwrap();
-    play(
+    assert_replies(
         &mut client,
         r#"
         ZRANK wins p000 WITHSCORE -> *[:999 "1000"]
@@ -77,54 +78,54 @@ fn a_large_sorted_set_is_a_leaderboard_and_reflects_every_writer() {
     );
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     assert_eq!(runtime.block_on(node.leaderboard("wins")).unwrap().top(1)[0].player, "p000");
-    play(&mut client, "PEXPIREAT wins 1 -> :1\nZRANGE wins 0 -1 -> *[]");
+    assert_replies(&mut client, "PEXPIREAT wins 1 -> :1\nZRANGE wins 0 -1 -> *[]");
 }
 
 #[test]
 fn a_sorted_index_counts_as_memory_while_it_exists() {
-    let node = alone();
+    let node = single_node();
     let mut client = connect(&node);
     let memory = || node.stats().presence.memory_bytes;
     let member = |n: usize| format!("{n} a-name-that-is-stored-on-the-heap-{n}");
-    client.ask(&format!("ZADD wins {}", (0..1000).map(member).collect::<Vec<_>>().join(" ")));
+    client.call(&format!("ZADD wins {}", (0..1000).map(member).collect::<Vec<_>>().join(" ")));
     let data = memory();
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let ranking = runtime.block_on(node.ranking("wins")).unwrap();
     let indexed = memory();
     assert!(indexed > data + 1000 * 64, "{data} {indexed}");
-    client.ask(&format!("ZADD wins {}", member(1000)));
+    client.call(&format!("ZADD wins {}", member(1000)));
     assert_eq!(ranking.players(), 1001);
-    client.ask("ZREM wins a-name-that-is-stored-on-the-heap-1000");
+    client.call("ZREM wins a-name-that-is-stored-on-the-heap-1000");
     assert_eq!((ranking.players(), memory()), (1000, indexed));
     drop((ranking, runtime));
     assert_eq!(memory(), data);
-    client.ask("ZRANGE wins 0 0");
+    client.call("ZRANGE wins 0 0");
     assert_eq!(memory(), indexed, "the index of the Redis port");
 }
 
 #[test]
 fn random_picks_reach_every_member_and_repeat_only_on_request() {
-    let node = alone();
+    let node = single_node();
     let mut client = connect(&node);
-    client.ask(&format!("SADD s {}", (0..300).map(|n| n.to_string()).collect::<Vec<_>>().join(" ")));
-    for (command, replies, different) in [
+    client.call(&format!("SADD s {}", (0..300).map(|n| n.to_string()).collect::<Vec<_>>().join(" ")));
+    for (command, replies, distinct) in [
         ("SRANDMEMBER s -20000", 20_000, 300),
         ("SRANDMEMBER s 30", 30, 30),
         ("SRANDMEMBER s 999", 300, 300),
         ("SPOP s 290", 290, 290),
     ] {
-        let drawn = client.tell(command).frame().unwrap().items();
-        assert_eq!((drawn.len(), drawn.iter().collect::<BTreeSet<_>>().len()), (replies, different), "{command}");
+        let sampled = client.send_command(command).read_frame().unwrap().items();
+        assert_eq!((sampled.len(), sampled.iter().collect::<BTreeSet<_>>().len()), (replies, distinct), "{command}");
     }
-    assert_eq!(client.ask("SCARD s"), ":10");
+    assert_eq!(client.call("SCARD s"), ":10");
 }
 
 #[test]
 fn a_pop_with_a_count_takes_no_more_than_its_reply_can_hold() {
-    let node = alone();
+    let node = single_node();
     let (mut client, element) = (connect(&node), vec![0; 1 << 20]);
     (0..200).for_each(|_| drop(block_on(node.presence().rpush("big", [&element[..]]))));
-    let taken = client.tell("LPOP big 200").frame().unwrap().items().len();
+    let taken = client.send_command("LPOP big 200").read_frame().unwrap().items().len();
     assert!((128..200).contains(&taken), "{taken}");
-    assert_eq!(client.ask("LLEN big"), format!(":{}", 200 - taken));
+    assert_eq!(client.call("LLEN big"), format!(":{}", 200 - taken));
 }

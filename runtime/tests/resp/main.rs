@@ -7,11 +7,11 @@ mod access;
 mod cluster;
 mod console;
 mod durability;
-mod endings;
 mod large;
-mod library;
+mod lifecycle;
 mod manual;
 mod misuse;
+mod redis_crate;
 mod refusals;
 mod transactions;
 mod wire;
@@ -37,12 +37,12 @@ fn start_with(name: &str, change: impl FnOnce(&mut Config)) -> Node {
     node
 }
 
-fn alone() -> Node {
+fn single_node() -> Node {
     start_with("a", |_| {})
 }
 
-fn three() -> [Node; 3] {
-    let a = alone();
+fn three_nodes() -> [Node; 3] {
+    let a = single_node();
     let [b, c] = ["b", "c"].map(|name| start_with(name, |config| config.seeds = vec![a.me().addr.to_string()]));
     let nodes = [a, b, c];
     until("all are linked", || nodes.iter().all(|node| node.linked().len() == 2));
@@ -50,27 +50,27 @@ fn three() -> [Node; 3] {
 }
 
 fn connect(node: &Node) -> Client {
-    Client::at(node.resp_address().unwrap())
+    Client::connect(node.resp_address().unwrap())
 }
 
-fn until(what: &str, mut holds: impl FnMut() -> bool) {
+fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
-    while !holds() {
+    while !condition() {
         assert!(start.elapsed() < DEADLINE, "timed out waiting until {what}");
         std::thread::sleep(Duration::from_millis(5));
     }
 }
 
 fn until_blocked(node: &Node, clients: usize) {
-    until("the pops block", || connect(node).ask("INFO clients").contains(&format!("blocked_clients:{clients}\\r")));
+    until("the pops block", || connect(node).call("INFO clients").contains(&format!("blocked_clients:{clients}\\r")));
 }
 
 /// Runs lines such as `GET a -> $-1`, and checks each reply. An expectation that ends with `..` is a prefix.
 #[track_caller]
-fn play(client: &mut Client<impl std::io::Read + std::io::Write>, script: &str) {
+fn assert_replies(client: &mut Client<impl std::io::Read + std::io::Write>, script: &str) {
     for (command, expected) in script.trim().lines().map(|line| line.trim().split_once(" -> ").unwrap()) {
-        let reply = client.ask(command);
-        let fits = expected.strip_suffix("..").map_or(reply == expected, |start| reply.starts_with(start));
-        assert!(fits, "{command}\n   returned {reply}\n   expected {expected}");
+        let reply = client.call(command);
+        let is_match = expected.strip_suffix("..").map_or(reply == expected, |start| reply.starts_with(start));
+        assert!(is_match, "{command}\n   returned {reply}\n   expected {expected}");
     }
 }

@@ -7,30 +7,32 @@ use super::*;
 const PAGE: &str = include_str!("../../../docs/redis-commands.md");
 
 /// The commands in the table with this header, each with its column.
-fn commands(head: &str) -> impl Iterator<Item = (usize, &'static str)> {
-    let rows = PAGE.split_once(head).expect("the page has the table").1.lines().take_while(|row| row.starts_with('|'));
-    let words = rows.flat_map(|row| row.split('|').skip(1).enumerate());
-    let words = words.flat_map(|(column, cell)| cell.split('`').skip(1).step_by(2).map(move |word| (column, word)));
-    words.filter(|(_, word)| word.bytes().all(|byte| byte.is_ascii_uppercase()))
+fn commands(header: &str) -> impl Iterator<Item = (usize, &'static str)> {
+    let rows =
+        PAGE.split_once(header).expect("the page has the table").1.lines().take_while(|row| row.starts_with('|'));
+    let names = rows.flat_map(|row| row.split('|').skip(1).enumerate());
+    let names = names.flat_map(|(column, cell)| cell.split('`').skip(1).step_by(2).map(move |name| (column, name)));
+    names.filter(|(_, name)| name.bytes().all(|byte| byte.is_ascii_uppercase()))
 }
 
 #[test]
 fn the_tables_have_every_command_in_its_column() {
-    let node = alone();
-    let described = connect(&node).tell("COMMAND").frame().unwrap().items().into_iter().map(wire::Frame::items);
+    let node = single_node();
+    let described =
+        connect(&node).send_command("COMMAND").read_frame().unwrap().items().into_iter().map(wire::Frame::items);
     let mut flags: BTreeMap<String, String> =
-        described.map(|about| (about[0].clone().text().to_uppercase(), about[2].to_string())).collect();
-    let on_data: Vec<(usize, &str)> = commands("| type | reads | merged writes | atomic commands |\n").collect();
-    for (column, name) in &on_data {
+        described.map(|spec| (spec[0].clone().text().to_uppercase(), spec[2].to_string())).collect();
+    let data_commands: Vec<(usize, &str)> = commands("| type | reads | merged writes | atomic commands |\n").collect();
+    for (column, name) in &data_commands {
         // A command that is merged unless it has a condition is listed twice.
-        let column = if on_data.contains(&(2, name)) { 2 } else { *column };
+        let column = if data_commands.contains(&(2, name)) { 2 } else { *column };
         assert_eq!(
             flags.get(*name).map(String::as_str),
             Some(["*[+readonly]", "*[+write]", "*[+write +homed]"][column - 1]),
             "{name}"
         );
     }
-    flags.retain(|name, _| !on_data.iter().any(|(_, listed)| listed == name));
+    flags.retain(|name, _| !data_commands.iter().any(|(_, listed)| listed == name));
     for (_, name) in commands("| group | commands |\n") {
         assert!(flags.remove(name).is_some(), "there is no {name}");
     }
@@ -39,35 +41,35 @@ fn the_tables_have_every_command_in_its_column() {
 
 #[test]
 fn each_documented_unsupported_command_names_an_alternative() {
-    let node = alone();
+    let node = single_node();
     let mut client = connect(&node);
     let refused: Vec<_> = commands("| unsupported commands | alternative |\n").collect();
     assert!(refused.len() > 40);
     for (_, name) in refused {
-        let error = client.ask(&format!("{name} a b"));
+        let error = client.call(&format!("{name} a b"));
         assert!(error.starts_with(&format!("-ERR unknown command '{name}': ")), "{error}");
     }
 }
 
 #[test]
 fn the_documented_lock_is_renewed_and_released_only_by_its_holder() {
-    let node = alone();
+    let node = single_node();
     let mut client = connect(&node);
     let lines = PAGE.split_once("```text\n").unwrap().1.lines().take(3).map(|line| line.split("  ").next().unwrap());
     for (line, (mine, theirs)) in lines.zip([("+OK", "$-1"), ("+OK", "$-1"), (":1", ":0")]) {
-        assert_eq!(client.ask(line), mine, "{line}");
-        assert_eq!(client.ask(&line.replace("TOKEN", "OTHER")), theirs, "{line}");
+        assert_eq!(client.call(line), mine, "{line}");
+        assert_eq!(client.call(&line.replace("TOKEN", "OTHER")), theirs, "{line}");
     }
 }
 
 /// A clock that ticks every few milliseconds would still show the key.
 #[test]
 fn a_key_is_gone_as_soon_as_the_machines_clock_shows_its_deadline() {
-    let node = alone();
+    let node = single_node();
     let mut client = connect(&node);
     for _ in 0..50 {
-        client.ask("SET a 1 PX 1");
+        client.call("SET a 1 PX 1");
         std::thread::sleep(Duration::from_millis(1));
-        assert_eq!(client.ask("GET a"), "$-1");
+        assert_eq!(client.call("GET a"), "$-1");
     }
 }

@@ -12,7 +12,7 @@ pub(crate) const DEADLINE: Duration = Duration::from_mins(2);
 pub(crate) enum Frame {
     Line(String),
     Bulk(Vec<u8>),
-    Many(char, Vec<Frame>),
+    Aggregate(char, Vec<Frame>),
 }
 
 impl fmt::Display for Frame {
@@ -20,7 +20,7 @@ impl fmt::Display for Frame {
         match self {
             Self::Line(line) => f.write_str(line),
             Self::Bulk(bytes) => write!(f, "\"{}\"", bytes.escape_ascii()),
-            Self::Many(kind, all) => {
+            Self::Aggregate(kind, all) => {
                 write!(f, "{kind}[{}]", all.iter().map(Self::to_string).collect::<Vec<_>>().join(" "))
             }
         }
@@ -29,7 +29,7 @@ impl fmt::Display for Frame {
 
 impl Frame {
     pub(crate) fn items(self) -> Vec<Self> {
-        if let Self::Many(_, items) = self { items } else { panic!("{self} is not an array") }
+        if let Self::Aggregate(_, items) = self { items } else { panic!("{self} is not an array") }
     }
 
     pub(crate) fn text(self) -> String {
@@ -37,15 +37,15 @@ impl Frame {
     }
 }
 
-pub(crate) fn packed(words: &[impl AsRef<[u8]>]) -> Vec<u8> {
-    let bulk = |word: &[u8]| [format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"].concat();
-    format!("*{}\r\n", words.len()).bytes().chain(words.iter().flat_map(|word| bulk(word.as_ref()))).collect()
+pub(crate) fn encode_command(args: &[impl AsRef<[u8]>]) -> Vec<u8> {
+    let bulk = |arg: &[u8]| [format!("${}\r\n", arg.len()).as_bytes(), arg, b"\r\n"].concat();
+    format!("*{}\r\n", args.len()).bytes().chain(args.iter().flat_map(|arg| bulk(arg.as_ref()))).collect()
 }
 
 pub(crate) struct Client<S = TcpStream>(pub(crate) BufReader<S>);
 
 impl Client {
-    pub(crate) fn at(address: SocketAddr) -> Self {
+    pub(crate) fn connect(address: SocketAddr) -> Self {
         let stream = TcpStream::connect(address).unwrap();
         stream.set_nodelay(true).unwrap();
         stream.set_read_timeout(Some(DEADLINE)).unwrap();
@@ -61,20 +61,20 @@ impl<S: Read + Write> Client<S> {
     }
 
     /// Sends a command whose arguments are separated by spaces.
-    pub(crate) fn tell(&mut self, line: &str) -> &mut Self {
-        self.send(packed(&line.split(' ').collect::<Vec<_>>()))
+    pub(crate) fn send_command(&mut self, line: &str) -> &mut Self {
+        self.send(encode_command(&line.split(' ').collect::<Vec<_>>()))
     }
 
-    pub(crate) fn ask(&mut self, line: &str) -> String {
-        self.tell(line).hear()
+    pub(crate) fn call(&mut self, line: &str) -> String {
+        self.send_command(line).read_reply()
     }
 
-    pub(crate) fn hear(&mut self) -> String {
-        self.frame().map_or_else(|| "closed".to_owned(), |frame| frame.to_string())
+    pub(crate) fn read_reply(&mut self) -> String {
+        self.read_frame().map_or_else(|| "closed".to_owned(), |frame| frame.to_string())
     }
 
-    /// The next reply; `None` when the connection has ended.
-    pub(crate) fn frame(&mut self) -> Option<Frame> {
+    /// The next reply; `Disconnected` when the connection has ended.
+    pub(crate) fn read_frame(&mut self) -> Option<Frame> {
         let mut line = Vec::new();
         if let Err(error) = self.0.read_until(b'\n', &mut line) {
             assert_ne!(error.kind(), std::io::ErrorKind::WouldBlock, "no reply came");
@@ -89,7 +89,7 @@ impl<S: Read + Write> Client<S> {
             }
             (kind @ ('*' | '~' | '>' | '%'), Ok(len)) => {
                 let len = if kind == '%' { 2 * len } else { len };
-                Frame::Many(kind, (0..len).map(|_| self.frame()).collect::<Option<_>>()?)
+                Frame::Aggregate(kind, (0..len).map(|_| self.read_frame()).collect::<Option<_>>()?)
             }
             _ => Frame::Line(line),
         })

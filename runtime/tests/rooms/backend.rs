@@ -7,7 +7,7 @@ use crate::nodes::nodes;
 /// Nodes that are started for one case and stopped with it.
 pub(crate) trait Backend: Sized {
     /// Whether a node's queries immediately reflect that one of its own sockets was dropped.
-    const ENDS_AT_ONCE: bool;
+    const REMOVES_SYNCHRONOUSLY: bool;
 
     async fn start(limits: Limits) -> Self;
 
@@ -17,13 +17,13 @@ pub(crate) trait Backend: Sized {
     fn kill_last(&mut self);
 
     /// Makes the last node leave gracefully.
-    async fn let_last_leave(&mut self);
+    async fn leave_last(&mut self);
 }
 
 pub(crate) struct Cluster(pub(crate) Vec<Node>);
 
 impl Backend for Cluster {
-    const ENDS_AT_ONCE: bool = true;
+    const REMOVES_SYNCHRONOUSLY: bool = true;
 
     async fn start(limits: Limits) -> Self {
         Self(nodes::<3>(limits).await.into())
@@ -37,7 +37,7 @@ impl Backend for Cluster {
         self.0.pop().unwrap().kill();
     }
 
-    async fn let_last_leave(&mut self) {
+    async fn leave_last(&mut self) {
         self.0.pop().unwrap().leave().await;
     }
 }
@@ -50,7 +50,7 @@ mod over_redis {
     use headcount::{Limits, Node, RedisNode, Rooms, RoomsError};
 
     use super::Backend;
-    use crate::nodes::LONG;
+    use crate::nodes::TIMEOUT;
     use crate::server::Server;
 
     pub(crate) struct OverRedis {
@@ -59,14 +59,14 @@ mod over_redis {
     }
 
     impl Backend for OverRedis {
-        const ENDS_AT_ONCE: bool = false;
+        const REMOVES_SYNCHRONOUSLY: bool = false;
 
         async fn start(limits: Limits) -> Self {
-            let (server, options) = Server::with_least_rights().await;
+            let (server, options) = Server::with_minimal_acl().await;
             let mut nodes = Vec::new();
             for index in 0..3 {
                 // A long timeout, so that an overloaded test machine does not fail the test.
-                let options = options.clone().limits(limits.clone()).command_timeout(LONG);
+                let options = options.clone().limits(limits.clone()).command_timeout(TIMEOUT);
                 nodes.push(Node::builder(format!("n{index}")).redis(options).start().await.unwrap());
             }
             Self { nodes, server }
@@ -80,7 +80,7 @@ mod over_redis {
             self.nodes.pop().unwrap().kill();
         }
 
-        async fn let_last_leave(&mut self) {
+        async fn leave_last(&mut self) {
             self.nodes.pop().unwrap().leave().await.unwrap();
         }
     }

@@ -4,7 +4,7 @@ use futures::FutureExt as _;
 use headcount::{Limits, Rooms, Socket, SocketEvent};
 
 use crate::backend::Backend;
-use crate::nodes::LONG;
+use crate::nodes::TIMEOUT;
 use crate::wait::until;
 
 /// Three nodes and their rooms.
@@ -47,7 +47,7 @@ pub(crate) async fn next_packet(socket: &mut Socket) -> String {
 
 /// The next packet, with its sender.
 pub(crate) async fn next(socket: &mut Socket) -> String {
-    let event = tokio::time::timeout(LONG, socket.recv()).await.expect("a packet comes");
+    let event = tokio::time::timeout(TIMEOUT, socket.recv()).await.expect("a packet comes");
     match event {
         Some(SocketEvent::Packet(packet)) => {
             format!(
@@ -62,6 +62,6 @@ pub(crate) async fn next(socket: &mut Socket) -> String {
 }
 
 /// Whether no event is pending. This is meaningful only after something that was sent later has arrived.
-pub(crate) fn is_quiet(socket: &mut Socket) -> bool {
+pub(crate) fn has_no_event(socket: &mut Socket) -> bool {
     socket.recv().now_or_never().is_none()
 }

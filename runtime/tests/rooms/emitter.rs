@@ -7,14 +7,14 @@ use futures::StreamExt as _;
 use futures::future::join_all;
 use headcount::{ClientError, Emitter, Limits, Node};
 use headcount_cluster::limits::MAX_CLIENTS;
-use headcount_cluster::link::handshake::{Answer, Refusal, Versions, encode_as};
+use headcount_cluster::link::handshake::{HelloReply, Refusal, Versions, encode_as};
 use headcount_cluster::{ClientDialer, World};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::backend::Cluster;
 use crate::clients::{client, next, next_packet, servers};
-use crate::nodes::{LONG, nodes};
+use crate::nodes::{TIMEOUT, nodes};
 use crate::wait::until;
 
 fn address(node: &Node) -> String {
@@ -23,7 +23,7 @@ fn address(node: &Node) -> String {
 
 async fn emitter<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> Emitter {
     let addresses: Vec<String> = nodes.into_iter().map(address).collect();
-    Emitter::connect(addresses).await.unwrap().timeout(LONG)
+    Emitter::connect(addresses).await.unwrap().timeout(TIMEOUT)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -82,15 +82,15 @@ async fn a_refused_call_reports_the_reason_and_was_not_executed() {
         (huge((64 << 20) + 1).await.err(), "max_message_bytes"),
         (huge(67 << 20).await.err(), "max_frame_bytes"),
     ];
-    for (error, words) in refused {
+    for (error, expected) in refused {
         let error = error.unwrap();
-        assert!(error.to_string().contains(words) && !error.may_have_been_executed(), "{error}");
+        assert!(error.to_string().contains(expected) && !error.may_have_been_executed(), "{error}");
     }
     emitter.all().broadcast("fine").await.unwrap();
 }
 
 /// Starts a server that is not a node and sends `reply` on every connection. Returns its address.
-async fn stranger(reply: Vec<u8>) -> String {
+async fn mock_server(reply: Vec<u8>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     tokio::spawn(async move {
@@ -105,12 +105,12 @@ async fn stranger(reply: Vec<u8>) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_connection_reports_the_reason_for_each_address() {
     let [node] = nodes(Limits::default()).await;
-    let http = stranger(b"HTTP/1.1 400 Bad Request\r\n\r\n".to_vec()).await;
+    let http = mock_server(b"HTTP/1.1 400 Bad Request\r\n\r\n".to_vec()).await;
     // The reply of a 0.1.0 node to protocol versions that it does not support.
     let versions = Versions { min: 1, max: 1 };
-    let refused = Answer::Refused(Refusal::IncompatibleVersion { min: 1, max: 1 });
-    let released = stranger(encode_as(versions, &refused)).await;
-    let closed = stranger(Vec::new()).await;
+    let refused = HelloReply::Refused(Refusal::IncompatibleVersion { min: 1, max: 1 });
+    let released = mock_server(encode_as(versions, &refused)).await;
+    let closed = mock_server(Vec::new()).await;
     let cases = [
         (address(&node), "it belongs to the cluster \"headcount\", and not to \"other\""),
         (http, "does not speak headcount's link protocol"),
@@ -121,8 +121,8 @@ async fn a_failed_connection_reports_the_reason_for_each_address() {
     let addresses: Vec<&String> = cases.iter().map(|(address, _)| address).collect();
     let error = Emitter::connect_to("other", &addresses).await.unwrap_err();
     let ClientError::NoNode { tried } = &error else { panic!("{error}") };
-    for ((tried, reason), (address, words)) in tried.iter().zip(&cases) {
-        assert!(tried == address && reason.contains(words), "{tried}: {reason}");
+    for ((tried, reason), (address, expected)) in tried.iter().zip(&cases) {
+        assert!(tried == address && reason.contains(expected), "{tried}: {reason}");
     }
     assert_eq!(tried.len(), cases.len());
     assert!(error.to_string().starts_with("no node accepted the connection; tried: 5\n  127.0.0.1:"), "{error}");
@@ -200,28 +200,28 @@ async fn without_a_node_a_call_waits_until_its_deadline_and_was_not_sent() {
 async fn a_thousand_idle_clients_are_limited_and_do_not_block_joining_nodes() {
     let [node] = nodes(Limits::default()).await;
     let mut dialer = ClientDialer::new(World::real(), "headcount".into(), vec![address(&node)]);
-    let mut silent = Vec::new();
+    let mut idle = Vec::new();
     for _ in 0..MAX_CLIENTS {
-        silent.push(dialer.search().await.0.expect("a slot is free"));
+        idle.push(dialer.connect_any().await.0.expect("a slot is free"));
     }
-    let mut speechless = Vec::new();
+    let mut without_handshake = Vec::new();
     for _ in MAX_CLIENTS..1000 {
-        speechless.push(TcpStream::connect(node.me().addr).await.unwrap());
+        without_handshake.push(TcpStream::connect(node.me().addr).await.unwrap());
     }
     let other = Node::builder("other").listen("127.0.0.1:0").seeds([address(&node)]).require_join(true);
     let other = other.start().await.unwrap();
     other.ready().await.unwrap();
     assert_eq!(other.linked().len(), 1);
 
-    let (connected, refused) = dialer.search().await;
+    let (connected, refused) = dialer.connect_any().await;
     assert!(connected.is_none() && refused[0].1.contains("it has reached its limit of 512 clients"), "{refused:?}");
     until("they are counted", async || {
         let stats = node.stats().cluster;
         (stats.clients, stats.refused_clients) == (MAX_CLIENTS, 1)
     })
     .await;
-    silent.pop();
-    until("its slot is free", async || dialer.search().await.0.is_some()).await;
+    idle.pop();
+    until("its slot is free", async || dialer.connect_any().await.0.is_some()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -231,9 +231,9 @@ async fn garbage_after_the_handshake_is_counted_and_affects_no_other_client() {
     let mut dialer = ClientDialer::new(World::real(), "headcount".into(), vec![address(&node)]);
     // An invalid frame, and a valid frame with an invalid request.
     for garbage in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[3, 0, 0, 0, 2, 255, 255]] {
-        let mut stream = dialer.search().await.0.unwrap().stream;
+        let mut stream = dialer.connect_any().await.0.unwrap().stream;
         stream.write_all(garbage).await.unwrap();
-        let closed = tokio::time::timeout(LONG, stream.read_to_end(&mut Vec::new())).await;
+        let closed = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut Vec::new())).await;
         assert!(closed.is_ok(), "the node closes the connection");
     }
     until("they are counted", async || node.stats().cluster.garbage_clients == 2).await;

@@ -3,12 +3,12 @@
 //! Cases are written once and run on both the cluster and the Redis backend.
 //!
 //! - `packets`: recipients and ordering
-//! - `answers`: queries about sockets and rooms from any node; change events
+//! - `queries`: queries about sockets and rooms from any node; change events
 //! - `emitter`: packets from a process that is not a node
-//! - `endings`: cleanup after sockets and nodes end
+//! - `cleanup`: cleanup after sockets and nodes end
 //! - `limits`: invalid input, and very many sockets and rooms
 //! - `socketio`: the adapter for `socketioxide`
-//! - `stored`: the data stored in Redis
+//! - `redis_storage`: the data stored in Redis
 //! - `clients`, `backend`: shared helpers
 
 // The helpers are test code too.
@@ -31,11 +31,10 @@ macro_rules! cases {
     };
 }
 
-mod answers;
 mod backend;
+mod cleanup;
 mod clients;
 mod emitter;
-mod endings;
 mod limits;
 #[allow(dead_code)] // the tests of requests use more of it
 #[path = "../requests/nodes.rs"]
@@ -44,13 +43,14 @@ mod packets;
 #[cfg(feature = "redis")]
 #[path = "../../../cluster/tests/ports/mod.rs"]
 mod ports;
+mod queries;
+#[cfg(feature = "redis")]
+mod redis_storage;
 #[cfg(feature = "redis")]
 #[allow(dead_code)] // the Redis backend's tests use more of it
 #[path = "../redis/server.rs"]
 mod server;
 #[cfg(feature = "socketioxide")]
 mod socketio;
-#[cfg(feature = "redis")]
-mod stored;
 #[path = "../wait/mod.rs"]
 mod wait;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use headcount::{Limits, Node, Rooms, Selection, SocketEvent};
 
 use crate::backend::Backend;
-use crate::clients::{client, is_quiet, next, servers};
+use crate::clients::{client, has_no_event, next, servers};
 use crate::wait::until;
 
 cases! {
@@ -91,11 +91,7 @@ async fn a_senders_packets_arrive_in_order_and_after_its_earlier_joins<B: Backen
     }
     for n in 0..500 {
         assert_eq!(next(&mut bob).await, format!("{n} from alice"));
-        assert_eq!(
-            rooms[2].sockets(format!("room {n}")).await.unwrap(),
-            ["alice"],
-            "the earlier join is visible"
-        );
+        assert_eq!(rooms[2].sockets(format!("room {n}")).await.unwrap(), ["alice"], "the earlier join is visible");
     }
 }
 
@@ -106,7 +102,7 @@ async fn a_slow_socket_gets_a_gap_for_its_oldest_packets_and_skips_volatile_ones
     rooms[0].all().volatile().broadcast("idle").await.unwrap();
     rooms[0].all().volatile().broadcast("late").await.unwrap();
     assert_eq!(next(&mut slow).await, "idle from a server");
-    assert!(is_quiet(&mut slow), "a volatile packet does not wait behind another");
+    assert!(has_no_event(&mut slow), "a volatile packet does not wait behind another");
     for n in 0..queue + 3 {
         rooms[0].all().broadcast(n.to_string()).await.unwrap();
     }

@@ -20,9 +20,9 @@ async fn the_ack_stream_terminates_right_after_the_last_ack() {
     }
     let mut clients = Vec::new();
     for server in [0, 1, 1] {
-        let (say, mut hear) = servers[server].new_dummy_sock("/", ()).await;
-        hear.recv().await.expect("the server greets");
-        clients.push((say, hear));
+        let (sender, mut receiver) = servers[server].new_dummy_sock("/", ()).await;
+        receiver.recv().await.expect("the server greets");
+        clients.push((sender, receiver));
     }
     until("the servers meet", async || nodes.iter().all(|node| node.requests().nodes("socketio:/").len() == 2)).await;
     // The last ack comes from the other server's client in one round, and from this server's in the next.
@@ -30,9 +30,9 @@ async fn the_ack_stream_terminates_right_after_the_last_ack() {
         let mut acks = servers[0].emit_with_ack::<_, usize>("asked", &()).await.unwrap();
         for client in order {
             assert!(!acks.is_terminated());
-            let (say, hear) = &mut clients[client];
-            hear.recv().await.expect("the client gets the event");
-            say.send(Packet::Message(format!("3{id}[{client}]").into())).await.unwrap();
+            let (sender, receiver) = &mut clients[client];
+            receiver.recv().await.expect("the client gets the event");
+            sender.send(Packet::Message(format!("3{id}[{client}]").into())).await.unwrap();
             assert_eq!(acks.next().await.unwrap().1.unwrap(), client);
         }
         assert!(acks.is_terminated());

@@ -1,8 +1,8 @@
-//! G1, convergence: once faults stop, live nodes reconnect within [`TOGETHER_MS`] and then hold the same entries.
+//! G1, convergence: once faults stop, live nodes reconnect within [`RECONNECT_TIMEOUT_MS`] and then hold the same entries.
 //!
 //! Nodes have reconnected when they consider each other Up, are linked and ready, and have finished loading snapshots.
 //! The time that takes depends on link timeouts and backoff, not on the data. Afterwards they may differ for up to
-//! [`ROUNDS`] gossip intervals at a time, because entries still expire and removals take time to replicate. With a
+//! [`CONVERGENCE_ROUNDS`] gossip intervals at a time, because entries still expire and removals take time to replicate. With a
 //! short operation log, a write may be trimmed before it is sent and then arrives by snapshot, so a node that loads one
 //! soon after a write still counts as connected. Powered-off machines are not live, and may be in any membership state.
 
@@ -14,23 +14,23 @@ use headcount_cluster::Origin;
 use super::Verdict;
 use crate::history::{History, Sample};
 use crate::knobs;
-use crate::model::words;
+use crate::model::commands;
 use crate::plan::Settings;
 
 /// The time allowed for reconnecting. A silent link is closed after 4 s and redialled after up to 5 s plus 50% jitter.
 /// Connecting and the handshake may take 2 s each, and then the missed data is loaded.
-pub(super) const TOGETHER_MS: u64 = 20_000;
+pub(super) const RECONNECT_TIMEOUT_MS: u64 = 20_000;
 
 /// How long a link may be up but stalled after a heal. Data sent during the partition is retransmitted with backoff
 /// until the link is closed as silent.
-pub(super) const STALLED_MS: u64 = 4_000;
+pub(super) const MAX_STALL_MS: u64 = 4_000;
 
 /// The number of gossip intervals within which connected nodes must hold the same entries.
-const ROUNDS: u64 = 5;
+const CONVERGENCE_ROUNDS: u64 = 5;
 
 /// The number of gossip intervals allowed for loading a write that was trimmed from its author's log. Peers learn of it
 /// from vectors, request it, are referred to a snapshot, and then pass the news on.
-const LOADED_ROUNDS: u64 = 25;
+const SNAPSHOT_ROUNDS: u64 = 25;
 
 /// The number of gossip intervals allowed for the background comparison to find and repair the differences that evicted
 /// tombstones leave. The first snapshot may repair only one of two nodes, and each pauses the comparison for 25 rounds.
@@ -39,141 +39,145 @@ const REPAIRED_ROUNDS: u64 = 200;
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
     let mut verdict =
-        Verdict::of("G1", "once faults stop, live nodes hold identical digests within 5 gossip intervals");
-    let calm: Vec<&Sample> = history.samples.iter().filter(|sample| sample.at >= history.calm_at).collect();
-    let Some(last) = calm.last() else { return verdict };
+        Verdict::new("G1", "once faults stop, live nodes hold identical digests within 5 gossip intervals");
+    let recovery: Vec<&Sample> = history.samples.iter().filter(|sample| sample.at >= history.calm_at).collect();
+    let Some(last) = recovery.last() else { return verdict };
     let evicts_tombstones = knobs::evicts_tombstones(&history.plan);
     if !evicts_tombstones {
-        needs_no_repair(history, &mut verdict);
+        check_no_repairs(history, &mut verdict);
     }
-    let loaded = loaded_after_a_write(history, &calm);
-    let is_early = |sample: &Sample| sample.at < history.calm_at + STALLED_MS;
-    let is_repairing = |sample: &Sample| evicts_tombstones && sample.is_whole_but_for_loads();
-    let is_apart = |sample: &Sample| {
-        is_early(sample) || !(sample.is_whole() || loaded.contains(&sample.at) || is_repairing(sample))
+    let loaded = allowed_load_times(history, &recovery);
+    let is_early = |sample: &Sample| sample.at < history.calm_at + MAX_STALL_MS;
+    let is_repairing = |sample: &Sample| evicts_tombstones && sample.is_connected_ignoring_loads();
+    let is_disconnected = |sample: &Sample| {
+        is_early(sample) || !(sample.is_connected() || loaded.contains(&sample.at) || is_repairing(sample))
     };
-    let apart = calm.iter().rposition(|sample| is_apart(sample)).map_or(0, |apart| apart + 1);
+    let start = recovery.iter().rposition(|sample| is_disconnected(sample)).map_or(0, |start| start + 1);
     // A node that is still loading missed data has not reconnected yet.
-    let first = calm[apart..].iter().position(|sample| sample.is_whole());
-    let Some(together @ [first, ..]) = first.map(|whole| &calm[apart + whole..]) else {
-        if last.at >= history.calm_at + TOGETHER_MS {
-            verdict.breach(last.at, || {
+    let first = recovery[start..].iter().position(|sample| sample.is_connected());
+    let Some(connected @ [first, ..]) = first.map(|offset| &recovery[start + offset..]) else {
+        if last.at >= history.calm_at + RECONNECT_TIMEOUT_MS {
+            verdict.fail(last.at, || {
                 format!(
                     "{} ms after faults stopped, the nodes are still not fully connected:\n{}",
                     last.at - history.calm_at,
-                    last.apart()
+                    last.describe_membership()
                 )
             });
         }
         return verdict;
     };
-    verdict.judge(first.at <= history.calm_at + TOGETHER_MS, first.at, || {
+    verdict.check(first.at <= history.calm_at + RECONNECT_TIMEOUT_MS, first.at, || {
         format!(
-            "the nodes were fully connected only {} ms after faults stopped; the limit is {TOGETHER_MS} ms",
+            "the nodes were fully connected only {} ms after faults stopped; the limit is {RECONNECT_TIMEOUT_MS} ms",
             first.at - history.calm_at
         )
     });
     // If the run ends before the allowed time has passed, nothing is reported.
-    let allowed = if evicts_tombstones { REPAIRED_ROUNDS } else { ROUNDS } * history.plan.settings.gossip_ms;
+    let allowed =
+        if evicts_tombstones { REPAIRED_ROUNDS } else { CONVERGENCE_ROUNDS } * history.plan.settings.gossip_ms;
     let mut equal_at = first.at;
-    for sample in together {
-        if sample.holds_the_same() || !sample.is_whole() {
+    for sample in connected {
+        if sample.has_converged() || !sample.is_connected() {
             equal_at = sample.at;
         }
-        verdict.judge(sample.at <= equal_at + allowed, sample.at, || {
+        verdict.check(sample.at <= equal_at + allowed, sample.at, || {
             format!(
                 "the nodes have been fully connected since {} ms and have differed for {} ms:\n{}",
                 first.at,
                 sample.at - equal_at,
-                sample.rows()
+                sample.describe_data()
             )
         });
     }
-    same_sight(history, last, &mut verdict);
+    check_same_reads(history, last, &mut verdict);
     verdict
 }
 
 /// The background comparison repairs differences, which would hide them from the digests here.
-fn needs_no_repair(history: &History, verdict: &mut Verdict) {
+fn check_no_repairs(history: &History, verdict: &mut Verdict) {
     for sample in &history.samples {
-        if let Some((node, _)) = sample.running().find(|(_, seen)| seen.stats.differing_rows > 0) {
-            return verdict.breach(sample.at, || format!("n{node} found entries that differ from a peer's"));
+        if let Some((node, _)) = sample.running().find(|(_, observed)| observed.stats.differing_rows > 0) {
+            return verdict.fail(sample.at, || format!("n{node} found entries that differ from a peer's"));
         }
     }
 }
 
 /// The sample times at which nodes were connected, except that some were loading a recent write that had been trimmed
 /// from a log.
-fn loaded_after_a_write(history: &History, calm: &[&Sample]) -> BTreeSet<u64> {
+fn allowed_load_times(history: &History, recovery: &[&Sample]) -> BTreeSet<u64> {
     let settings = &history.plan.settings;
     if settings.oplog_bytes >= Settings::default().oplog_bytes {
         return BTreeSet::new();
     }
     let mut until = None;
-    let moments = calm.windows(2).filter_map(|pair| {
+    let moments = recovery.windows(2).filter_map(|pair| {
         let [before, sample] = pair else { return None };
-        if before.written() != sample.written() {
-            until = Some(before.at + LOADED_ROUNDS * settings.gossip_ms);
+        if before.last_writes() != sample.last_writes() {
+            until = Some(before.at + SNAPSHOT_ROUNDS * settings.gossip_ms);
         }
         let is_soon = until.is_some_and(|until| sample.at <= until);
-        (is_soon && sample.is_whole_but_for_loads()).then_some(sample.at)
+        (is_soon && sample.is_connected_ignoring_loads()).then_some(sample.at)
     });
     moments.collect()
 }
 
 /// Checks that nodes with the same entries show readers the same data at the end, so that conflict resolution does not
 /// depend on the node. Keys with an expiry are skipped, because each node hides them by its own clock.
-fn same_sight(history: &History, last: &Sample, verdict: &mut Verdict) {
+fn check_same_reads(history: &History, last: &Sample, verdict: &mut Verdict) {
     let mut running = last.running();
-    let Some((first, seen)) = running.next().filter(|_| last.holds_the_same()) else { return };
-    let mortal = mortal_keys(history);
+    let Some((first, observed)) = running.next().filter(|_| last.has_converged()) else { return };
+    let expiring = expiring_keys(history);
     for (node, other) in running {
-        for (key, shown) in seen.keys.iter().filter(|(key, _)| !mortal.contains(*key)) {
+        for (key, visible) in observed.keys.iter().filter(|(key, _)| !expiring.contains(*key)) {
             let same = other.keys.get(key);
-            verdict.judge(same == Some(shown), last.at, || {
-                format!("with identical entries, n{first} shows {shown:?} under {key}, but n{node} shows {same:?}")
+            verdict.check(same == Some(visible), last.at, || {
+                format!("with identical entries, n{first} shows {visible:?} under {key}, but n{node} shows {same:?}")
             });
         }
     }
 }
 
 /// The keys on which any client tried to set an expiry.
-fn mortal_keys(history: &History) -> BTreeSet<String> {
-    let commands = history.asked.iter().filter_map(|asked| words::command(&asked.ask));
-    let mortal = commands.filter(|command| {
+fn expiring_keys(history: &History) -> BTreeSet<String> {
+    let commands = history.asked.iter().filter_map(|request| commands::parse(&request.ask));
+    let expiring = commands.filter(|command| {
         matches!(command, Command::Set { seconds: Some(_), .. } | Command::Expire { .. } | Command::Hincrbyex { .. })
     });
-    mortal.flat_map(|command| words::keys(&command)).map(|key| String::from_utf8_lossy(&key).into_owned()).collect()
+    expiring
+        .flat_map(|command| commands::keys(&command))
+        .map(|key| String::from_utf8_lossy(&key).into_owned())
+        .collect()
 }
 
 impl Sample {
     /// Whether all running nodes hold the same entries.
-    pub(super) fn holds_the_same(&self) -> bool {
-        let mut digests = self.running().map(|(_, seen)| seen.digest);
+    pub(super) fn has_converged(&self) -> bool {
+        let mut digests = self.running().map(|(_, observed)| observed.digest);
         let first = digests.next();
         digests.all(|digest| Some(digest) == first)
     }
 
     /// The sequence number of each running node's last write.
-    fn written(&self) -> BTreeMap<Origin, Option<u64>> {
-        self.running().map(|(_, seen)| (seen.origin, seen.vector.get(&seen.origin).copied())).collect()
+    fn last_writes(&self) -> BTreeMap<Origin, Option<u64>> {
+        self.running().map(|(_, observed)| (observed.origin, observed.vector.get(&observed.origin).copied())).collect()
     }
 
-    fn apart(&self) -> String {
-        let line = |(node, seen): (usize, &crate::history::Seen)| {
+    fn describe_membership(&self) -> String {
+        let line = |(node, observed): (usize, &crate::history::NodeSample)| {
             format!(
                 "  n{node} is {}: ready {}, paused {}, loading {}, members {:?}, linked {:?}",
-                seen.origin, seen.ready, seen.paused, seen.loading, seen.members, seen.linked
+                observed.origin, observed.ready, observed.paused, observed.loading, observed.members, observed.linked
             )
         };
         self.running().map(line).collect::<Vec<_>>().join("\n")
     }
 
-    fn rows(&self) -> String {
-        let line = |(node, seen): (usize, &crate::history::Seen)| {
+    fn describe_data(&self) -> String {
+        let line = |(node, observed): (usize, &crate::history::NodeSample)| {
             format!(
                 "  n{node} ({}): digest {:016x}, {} keys, {} entries, vector {:?}",
-                seen.origin, seen.digest, seen.stats.keys, seen.stats.rows, seen.vector
+                observed.origin, observed.digest, observed.stats.keys, observed.stats.rows, observed.vector
             )
         };
         self.running().map(line).collect::<Vec<_>>().join("\n")

@@ -9,40 +9,46 @@
 
 use headcount_cluster::Origin;
 
-use super::stability::{LOOKED_AT_EVERY_MS, Stability};
-use crate::history::{Asked, Sample, Seen};
+use super::stability::{SAMPLE_INTERVAL_MS, Stability};
+use crate::history::{NodeSample, RequestRecord, Sample};
 
 /// Whether the later of two replies in this period had to reflect the earlier one.
-pub(super) fn knows_the_first(stability: &Stability, one: &Asked, other: &Asked, (from, to): (u64, u64)) -> bool {
+pub(super) fn must_reflect_first(
+    stability: &Stability,
+    one: &RequestRecord,
+    other: &RequestRecord,
+    (from, to): (u64, u64),
+) -> bool {
     let history = stability.history;
-    let answered = |asked: &Asked| asked.answer.as_ref().map_or(u64::MAX, |(at, _)| *at);
-    let first = if answered(one) <= answered(other) { one } else { other };
+    let replied_at = |request: &RequestRecord| request.answer.as_ref().map_or(u64::MAX, |(at, _)| *at);
+    let first = if replied_at(one) <= replied_at(other) { one } else { other };
     let lineage = first.process.map(|process| history.lineage(process)).unwrap_or_default();
-    let lives = first.process.is_some_and(|process| history.ended(process).is_none_or(|end| end > to));
-    let before = history.until(from).last();
-    lives
-        && before.is_some_and(|sample| sample.running().count() > 1 && sample.is_whole())
+    let is_alive = first.process.is_some_and(|process| history.ended_at(process).is_none_or(|end| end > to));
+    let before = history.samples_until(from).last();
+    is_alive
+        && before.is_some_and(|sample| sample.running().count() > 1 && sample.is_connected())
         && stability.is_undisturbed(from, to)
-        && nobody_is_apart(history.within(from, to + LOOKED_AT_EVERY_MS), &lineage)
+        && is_one_cluster(history.samples_between(from, to + SAMPLE_INTERVAL_MS), &lineage)
 }
 
-/// Whether, in these samples, every ready node knew another one (if there was any), and knew `somebody` directly or
+/// Whether, in these samples, every ready node knew another one (if there was any), and knew `target` directly or
 /// indirectly.
-fn nobody_is_apart(samples: &[Sample], somebody: &[Origin]) -> bool {
+fn is_one_cluster(samples: &[Sample], target: &[Origin]) -> bool {
     samples.iter().all(|sample| {
-        let ready: Vec<&Seen> = sample.running().filter(|(_, seen)| seen.ready).map(|(_, seen)| seen).collect();
-        let knows_some = |one: &&Seen| ready.iter().any(|other| one.members.contains_key(&other.origin));
-        ready.len() < 2 || ready.iter().all(knows_some) && all_know(ready, somebody)
+        let ready: Vec<&NodeSample> =
+            sample.running().filter(|(_, observed)| observed.ready).map(|(_, observed)| observed).collect();
+        let knows_some = |one: &&NodeSample| ready.iter().any(|other| one.members.contains_key(&other.origin));
+        ready.len() < 2 || ready.iter().all(knows_some) && all_know(ready, target)
     })
 }
 
-/// Whether all these nodes know `somebody`, directly or through a chain of other nodes.
-fn all_know(all: Vec<&Seen>, somebody: &[Origin]) -> bool {
-    let (mut know, mut rest): (Vec<&Seen>, Vec<&Seen>) =
-        all.into_iter().partition(|one| somebody.contains(&one.origin));
+/// Whether all these nodes know `target`, directly or through a chain of other nodes.
+fn all_know(all: Vec<&NodeSample>, target: &[Origin]) -> bool {
+    let (mut reached, mut rest): (Vec<&NodeSample>, Vec<&NodeSample>) =
+        all.into_iter().partition(|one| target.contains(&one.origin));
     let mut next = 0;
-    while let Some(one) = know.get(next).copied() {
-        know.extend(rest.extract_if(.., |other| other.members.contains_key(&one.origin)));
+    while let Some(one) = reached.get(next).copied() {
+        reached.extend(rest.extract_if(.., |other| other.members.contains_key(&one.origin)));
         next += 1;
     }
     rest.is_empty()

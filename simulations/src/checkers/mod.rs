@@ -5,31 +5,31 @@
 //! vacuous pass is visible. Each checker's tests show that it rejects falsified histories, because a checker that
 //! accepts everything looks like one that works.
 
-mod acknowledged;
-mod ahead;
-mod bounds;
-mod calm;
+mod atomic;
+mod causality;
 mod clocks;
+mod concurrent_expiry;
 mod convergence;
-mod deadlines;
+mod durability;
+mod ephemeral;
+mod expiry;
 mod false_death;
-mod fate;
-mod found;
 mod handover;
-mod homed;
-mod joiners;
+mod joining;
 mod leaks;
-mod lives;
-mod losses;
-mod mixed;
+mod leave;
+mod limits;
+mod liveness;
+mod message_loss;
+mod monotonicity;
 mod orphans;
-mod owned;
-mod parting;
+mod snapshot_loads;
 mod stability;
-mod streams;
+mod survival;
 #[cfg(test)]
 mod tests;
 mod topics;
+mod type_changes;
 mod unreachable;
 mod verdict;
 mod watchers;
@@ -38,30 +38,34 @@ mod wrong_clock;
 
 use crate::history::History;
 
-pub use verdict::{Breach, Verdict};
+pub use verdict::{Verdict, Violation};
+
+// Names used by releases up to 0.1.2.
+#[doc(hidden)]
+pub use self::Violation as Breach;
 
 /// Runs all checkers on a history, in the order of the guarantees.
 pub fn check(history: &History) -> Vec<Verdict> {
     vec![
         convergence::check(history),
-        joiners::check(history),
+        joining::check(history),
         orphans::check(history),
         false_death::check(history),
-        streams::check(history),
+        monotonicity::check(history),
         witness::check(history),
-        mixed::check(history),
-        deadlines::check(history),
-        lives::check(history),
-        acknowledged::check(history),
-        calm::check(history),
-        parting::check(history),
+        type_changes::check(history),
+        expiry::check(history),
+        concurrent_expiry::check(history),
+        durability::check(history),
+        liveness::check(history),
+        leave::check(history),
         unreachable::check(history),
-        homed::check(history),
+        atomic::check(history),
         topics::check(history),
         watchers::check(history),
-        found::check(history),
+        causality::check(history),
         leaks::check(history),
-        bounds::check(history),
-        homed::check_visibility(history),
+        limits::check(history),
+        atomic::check_visibility(history),
     ]
 }

@@ -13,67 +13,67 @@ use headcount::MemberState;
 use headcount::node::LEAVE_DEADLINE;
 use headcount_cluster::Origin;
 
-use crate::history::{Asked, End, History, Process, Sample, Seen};
-use crate::plan::{Ask, Fault, HomeRequires, Via};
+use crate::history::{History, NodeSample, Process, ProcessEnd, RequestRecord, Sample};
+use crate::plan::{ClientRequest, Fault, HandleKind, HomeRequires};
 
 /// The fault-free margin required around a quiet period: the timeout of a silent link, plus one sample interval.
 const MARGIN_MS: u64 = 5_000;
 
 /// The maximum interval between samples. A process is known only from its first sample on.
-pub(super) const LOOKED_AT_EVERY_MS: u64 = 1_000;
+pub(super) const SAMPLE_INTERVAL_MS: u64 = 1_000;
 
 /// How long a leaving process may keep running.
-const LEAVES_WITHIN_MS: u64 = LEAVE_DEADLINE.as_millis() as u64;
+const LEAVE_TIMEOUT_MS: u64 = LEAVE_DEADLINE.as_millis() as u64;
 
 /// The longest message delay that affects neither links nor the failure detector.
-const LONGEST_DELAY_MS: u32 = 500;
+const MAX_HARMLESS_DELAY_MS: u32 = 500;
 
 impl Sample {
     /// The running nodes.
-    pub(super) fn running(&self) -> impl Iterator<Item = (usize, &Seen)> {
-        self.nodes.iter().enumerate().filter_map(|(node, seen)| Some((node, seen.as_ref()?)))
+    pub(super) fn running(&self) -> impl Iterator<Item = (usize, &NodeSample)> {
+        self.nodes.iter().enumerate().filter_map(|(node, observed)| Some((node, observed.as_ref()?)))
     }
 
     /// Whether all running nodes are ready, linked and Up for each other, and none is paused or loading a snapshot.
-    pub(super) fn is_whole(&self) -> bool {
-        self.is_whole_for(|_| true)
+    pub(super) fn is_connected(&self) -> bool {
+        self.is_connected_among(|_| true)
     }
 
-    /// Like `is_whole`, but allows snapshot loads.
-    pub(super) fn is_whole_but_for_loads(&self) -> bool {
-        self.are_together(|_| true)
+    /// Like `is_connected`, but allows snapshot loads.
+    pub(super) fn is_connected_ignoring_loads(&self) -> bool {
+        self.are_connected(|_| true)
     }
 
-    /// Like [`is_whole`](Self::is_whole), for a subset of the nodes.
-    pub(super) fn is_whole_for(&self, counts: impl Fn(&Seen) -> bool) -> bool {
-        self.running().all(|(_, seen)| !counts(seen) || !seen.loading) && self.are_together(counts)
+    /// Like [`is_connected`](Self::is_connected), for a subset of the nodes.
+    pub(super) fn is_connected_among(&self, include: impl Fn(&NodeSample) -> bool) -> bool {
+        self.running().all(|(_, observed)| !include(observed) || !observed.loading) && self.are_connected(include)
     }
 
-    fn are_together(&self, counts: impl Fn(&Seen) -> bool) -> bool {
-        are_together(|| self.running().map(|(_, seen)| seen).filter(|seen| counts(seen)))
+    fn are_connected(&self, include: impl Fn(&NodeSample) -> bool) -> bool {
+        are_connected(|| self.running().map(|(_, observed)| observed).filter(|observed| include(observed)))
     }
 
     /// Whether two nodes are running, ready, linked and Up for each other, and neither is paused.
-    fn has_both(&self, pair: [usize; 2]) -> bool {
-        let seen = || pair.iter().filter_map(|node| self.nodes[*node].as_ref());
-        seen().count() == pair.len() && are_together(seen)
+    fn is_pair_connected(&self, pair: [usize; 2]) -> bool {
+        let observed = || pair.iter().filter_map(|node| self.nodes[*node].as_ref());
+        observed().count() == pair.len() && are_connected(observed)
     }
 }
 
-fn are_together<'a, I: Iterator<Item = &'a Seen>>(counted: impl Fn() -> I) -> bool {
-    let holds = |seen: &Seen, other: &Seen| {
-        seen.origin == other.origin
-            || (seen.members.get(&other.origin) == Some(&MemberState::Up)
-                && seen.linked.binary_search(&other.origin).is_ok())
+fn are_connected<'a, I: Iterator<Item = &'a NodeSample>>(included: impl Fn() -> I) -> bool {
+    let reaches = |observed: &NodeSample, other: &NodeSample| {
+        observed.origin == other.origin
+            || (observed.members.get(&other.origin) == Some(&MemberState::Up)
+                && observed.linked.binary_search(&other.origin).is_ok())
     };
-    counted().all(|seen| seen.ready && !seen.paused && counted().all(|other| holds(seen, other)))
+    included().all(|observed| observed.ready && !observed.paused && included().all(|other| reaches(observed, other)))
 }
 
 impl Process {
     /// Whether it could still receive data at `at` or later. A leaving process does so until its goodbye, although it
     /// is no longer sampled.
-    pub(super) fn was_there(&self, at: u64) -> bool {
-        self.until.is_none_or(|(until, end)| at <= until + if end == End::Left { LEAVES_WITHIN_MS } else { 0 })
+    pub(super) fn could_receive(&self, at: u64) -> bool {
+        self.until.is_none_or(|(until, end)| at <= until + if end == ProcessEnd::Left { LEAVE_TIMEOUT_MS } else { 0 })
     }
 }
 
@@ -84,8 +84,8 @@ impl History {
         let mut processes = self.processes.iter().skip_while(|process| process.origin != origin);
         let Some(mut process) = processes.next() else { return lineage };
         for next in processes {
-            let goes_on = matches!(process.until, Some((_, End::Reincarnated)));
-            if goes_on && next.node == process.node {
+            let continues = matches!(process.until, Some((_, ProcessEnd::Reincarnated)));
+            if continues && next.node == process.node {
                 lineage.push(next.origin);
                 process = next;
             }
@@ -94,18 +94,18 @@ impl History {
     }
 
     /// The samples before `at`. Samples are sorted by time.
-    pub(super) fn before(&self, at: u64) -> &[Sample] {
+    pub(super) fn samples_before(&self, at: u64) -> &[Sample] {
         &self.samples[..self.samples.partition_point(|sample| sample.at < at)]
     }
 
     /// The samples up to and including `at`.
-    pub(super) fn until(&self, at: u64) -> &[Sample] {
+    pub(super) fn samples_until(&self, at: u64) -> &[Sample] {
         &self.samples[..self.samples.partition_point(|sample| sample.at <= at)]
     }
 
     /// The samples from one time to another.
-    pub(super) fn within(&self, from: u64, to: u64) -> &[Sample] {
-        self.until(to).get(self.before(from).len()..).unwrap_or_default()
+    pub(super) fn samples_between(&self, from: u64, to: u64) -> &[Sample] {
+        self.samples_until(to).get(self.samples_before(from).len()..).unwrap_or_default()
     }
 
     /// Whether enough nodes are running in a sample to satisfy `home_requires`.
@@ -128,12 +128,12 @@ impl History {
         let voters = |sample: &Sample, votes_until: &[u64]| {
             sample.running().filter(|(node, _)| sample.at < votes_until[*node]).count()
         };
-        for earlier in self.until(sample.at) {
+        for earlier in self.samples_until(sample.at) {
             let running = earlier.running().count();
             let voting = voters(earlier, &votes_until);
-            if voting < running && (running == nodes || 2 * voting >= nodes) && earlier.is_whole() {
-                for (node, seen) in earlier.running() {
-                    votes_until[node] = self.ended(seen.origin).unwrap_or(u64::MAX);
+            if voting < running && (running == nodes || 2 * voting >= nodes) && earlier.is_connected() {
+                for (node, observed) in earlier.running() {
+                    votes_until[node] = self.ended_at(observed.origin).unwrap_or(u64::MAX);
                 }
             }
         }
@@ -141,15 +141,17 @@ impl History {
     }
 
     /// The later requests that ended the session of `by`. Empty if `by` did not use a session.
-    pub(super) fn ends_of_session<'a>(&'a self, by: &'a Asked) -> impl Iterator<Item = &'a Asked> {
-        let is_of_session = matches!(by.ask, Ask::Command { via: Via::Session, .. });
-        let later = is_of_session.then(|| self.asked.iter().skip_while(|asked| !std::ptr::eq(*asked, by)));
-        let ends = |asked: &&Asked| asked.client == by.client && asked.at >= by.at && asked.ask == Ask::EndSession;
+    pub(super) fn session_ends<'a>(&'a self, by: &'a RequestRecord) -> impl Iterator<Item = &'a RequestRecord> {
+        let uses_session = matches!(by.ask, ClientRequest::Command { via: HandleKind::Session, .. });
+        let later = uses_session.then(|| self.asked.iter().skip_while(|request| !std::ptr::eq(*request, by)));
+        let ends = |request: &&RequestRecord| {
+            request.client == by.client && request.at >= by.at && request.ask == ClientRequest::EndSession
+        };
         later.into_iter().flatten().filter(ends)
     }
 
     /// When an origin's process ended, under any incarnation, or `None` if it ran to the end.
-    pub(super) fn ended(&self, origin: Origin) -> Option<u64> {
+    pub(super) fn ended_at(&self, origin: Origin) -> Option<u64> {
         let last = *self.lineage(origin).last()?;
         self.processes.iter().find(|process| process.origin == last)?.until.map(|(until, _)| until)
     }
@@ -162,26 +164,26 @@ pub(super) struct Stability<'a> {
     /// Each fault, with its start and the end of its effects.
     faults: Vec<(u64, u64, &'a Fault)>,
     /// The faults other than processes starting and stopping.
-    disturbances: Spans,
+    disturbances: Intervals,
     /// All nodes.
-    all: Company,
+    all: Timeline,
     /// The pairs of nodes that have been queried so far.
-    pairs: RefCell<BTreeMap<[usize; 2], Company>>,
+    pairs: RefCell<BTreeMap<[usize; 2], Timeline>>,
 }
 
 impl<'a> Stability<'a> {
-    pub(super) fn of(history: &'a History) -> Self {
+    pub(super) fn new(history: &'a History) -> Self {
         let planned: Vec<(u64, &Fault)> = history.plan.faults().collect();
         let ends = |at: u64, fault: &Fault| until(&planned, history.calm_at, at, fault);
         let faults: Vec<(u64, u64, &Fault)> =
             planned.iter().map(|(at, fault)| (*at, ends(*at, fault), *fault)).collect();
-        let is_of_processes = |fault: &Fault| {
+        let is_process_fault = |fault: &Fault| {
             matches!(fault, Fault::Start { .. } | Fault::Crash { .. } | Fault::PowerOff { .. } | Fault::Leave { .. })
         };
         Self {
             history,
-            disturbances: Spans::of(faults.iter().filter(|(.., fault)| !is_of_processes(fault))),
-            all: Company::of(history, &faults, None),
+            disturbances: Intervals::new(faults.iter().filter(|(.., fault)| !is_process_fault(fault))),
+            all: Timeline::new(history, &faults, None),
             pairs: RefCell::default(),
             faults,
         }
@@ -207,15 +209,15 @@ impl<'a> Stability<'a> {
     pub(super) fn is_quiet_between(&self, one: usize, other: usize, from: u64, to: u64) -> bool {
         let pair = [one.min(other), one.max(other)];
         let mut pairs = self.pairs.borrow_mut();
-        let company = pairs.entry(pair).or_insert_with(|| Company::of(self.history, &self.faults, Some(pair)));
-        company.is_steady(self.history, from.saturating_sub(MARGIN_MS), to)
+        let timeline = pairs.entry(pair).or_insert_with(|| Timeline::new(self.history, &self.faults, Some(pair)));
+        timeline.is_steady(self.history, from.saturating_sub(MARGIN_MS), to)
     }
 
     /// Whether no fault that can break or delay traffic between live processes was active in this period.
     pub(super) fn is_undisturbed(&self, from: u64, to: u64) -> bool {
-        let is_over = from.checked_sub(MARGIN_MS).is_some_and(|begin| !self.disturbances.any_in_force(begin, to));
-        (is_over || !self.disturbances.any_begun(to))
-            && !self.all.breaks_a_snapshot(self.history, from.saturating_sub(MARGIN_MS), to)
+        let is_over = from.checked_sub(MARGIN_MS).is_some_and(|begin| !self.disturbances.any_active(begin, to));
+        (is_over || !self.disturbances.any_started(to))
+            && !self.all.may_break_snapshot(self.history, from.saturating_sub(MARGIN_MS), to)
     }
 
     /// Whether the only events in this period were starts and graceful leaves.
@@ -228,74 +230,76 @@ impl<'a> Stability<'a> {
 }
 
 /// The fault timeline of all nodes, or of a pair.
-struct Company {
+struct Timeline {
     /// The pair, or `None` for all nodes.
     pair: Option<[usize; 2]>,
     /// When their processes began and ended, in order.
-    turns: Vec<u64>,
-    faults: Spans,
+    process_changes: Vec<u64>,
+    faults: Intervals,
     /// When the first fault that may break a snapshot between them was injected.
     breaks_from: Option<u64>,
     /// For each sample, the running count of samples that were not fully connected.
-    apart: OnceCell<Vec<usize>>,
+    disconnected: OnceCell<Vec<usize>>,
 }
 
-impl Company {
-    fn of(history: &History, faults: &[(u64, u64, &Fault)], pair: Option<[usize; 2]>) -> Self {
-        let own = || faults.iter().filter(|(.., fault)| pair.is_none_or(|pair| is_among(pair, fault)));
+impl Timeline {
+    fn new(history: &History, faults: &[(u64, u64, &Fault)], pair: Option<[usize; 2]>) -> Self {
+        let own = || faults.iter().filter(|(.., fault)| pair.is_none_or(|pair| affects_pair(pair, fault)));
         let processes = history.processes.iter().filter(|process| pair.is_none_or(|pair| pair.contains(&process.node)));
-        let turns = processes.flat_map(|process| [Some(process.from), process.until.map(|(at, _)| at)]);
-        let mut turns: Vec<u64> = turns.flatten().collect();
-        turns.sort_unstable();
+        let process_changes = processes.flat_map(|process| [Some(process.from), process.until.map(|(at, _)| at)]);
+        let mut process_changes: Vec<u64> = process_changes.flatten().collect();
+        process_changes.sort_unstable();
         let mut breaks = own().filter(|(.., fault)| matches!(fault, Fault::BreakSnapshot { .. }));
         let breaks_from = breaks.next().map(|(at, ..)| *at);
-        Self { pair, turns, faults: Spans::of(own()), breaks_from, apart: OnceCell::new() }
+        Self { pair, process_changes, faults: Intervals::new(own()), breaks_from, disconnected: OnceCell::new() }
     }
 
     fn is_steady(&self, history: &History, begin: u64, end: u64) -> bool {
-        !self.faults.any_in_force(begin, end)
-            && self.turns.partition_point(|at| *at < begin) >= self.turns.partition_point(|at| *at <= end)
-            && self.is_seen_whole(history, begin, end)
-            && !self.breaks_a_snapshot(history, begin, end)
+        !self.faults.any_active(begin, end)
+            && self.process_changes.partition_point(|at| *at < begin)
+                >= self.process_changes.partition_point(|at| *at <= end)
+            && self.is_always_connected(history, begin, end)
+            && !self.may_break_snapshot(history, begin, end)
     }
 
     /// Whether this period has samples, and all of them are fully connected.
-    fn is_seen_whole(&self, history: &History, from: u64, to: u64) -> bool {
-        let is_whole = |sample: &Sample| self.pair.map_or_else(|| sample.is_whole(), |pair| sample.has_both(pair));
-        let apart = self.apart.get_or_init(|| {
-            let apart = history.samples.iter().scan(0, |apart, sample| {
-                *apart += usize::from(!is_whole(sample));
-                Some(*apart)
+    fn is_always_connected(&self, history: &History, from: u64, to: u64) -> bool {
+        let is_linked =
+            |sample: &Sample| self.pair.map_or_else(|| sample.is_connected(), |pair| sample.is_pair_connected(pair));
+        let disconnected = self.disconnected.get_or_init(|| {
+            let disconnected = history.samples.iter().scan(0, |disconnected, sample| {
+                *disconnected += usize::from(!is_linked(sample));
+                Some(*disconnected)
             });
-            apart.collect()
+            disconnected.collect()
         });
-        let (before, end) = (history.before(from).len(), history.until(to).len());
-        let until = |end: usize| end.checked_sub(1).map_or(0, |last| apart[last]);
+        let (before, end) = (history.samples_before(from).len(), history.samples_until(to).len());
+        let until = |end: usize| end.checked_sub(1).map_or(0, |last| disconnected[last]);
         before < end && until(before) == until(end)
     }
 
     /// Whether a fault may have broken a snapshot transfer among them, which briefly breaks a link, between the samples
     /// around this period. The samples do not record whose transfer it was.
-    fn breaks_a_snapshot(&self, history: &History, from: u64, to: u64) -> bool {
+    fn may_break_snapshot(&self, history: &History, from: u64, to: u64) -> bool {
         let broken = |sample: Option<&Sample>| sample.map(|sample| sample.broken_snapshots);
-        let first = || history.before(from).last().or(history.samples.first());
-        let last = || history.samples.get(history.until(to).len()).or(history.samples.last());
+        let first = || history.samples_before(from).last().or(history.samples.first());
+        let last = || history.samples.get(history.samples_until(to).len()).or(history.samples.last());
         self.breaks_from.is_some_and(|begun| begun <= to) && broken(first()) != broken(last())
     }
 }
 
 /// Whether a fault affects one of these two nodes or the network between them.
-fn is_among(pair: [usize; 2], fault: &Fault) -> bool {
+fn affects_pair(pair: [usize; 2], fault: &Fault) -> bool {
     let (from, to) = fault.ends();
     pair.contains(&from) && pair.contains(&to)
 }
 
 /// Possibly overlapping intervals, sorted by start. Each element holds a start and the latest end so far.
-struct Spans(Vec<(u64, u64)>);
+struct Intervals(Vec<(u64, u64)>);
 
-impl Spans {
+impl Intervals {
     /// Collects the intervals of these faults.
-    fn of<'a>(faults: impl Iterator<Item = &'a (u64, u64, &'a Fault)>) -> Self {
+    fn new<'a>(faults: impl Iterator<Item = &'a (u64, u64, &'a Fault)>) -> Self {
         let last_ends = faults.scan(0, |last, (at, until, _)| {
             *last = (*until).max(*last);
             Some((*at, *last))
@@ -304,12 +308,12 @@ impl Spans {
     }
 
     /// Whether any interval has started by `by`.
-    fn any_begun(&self, by: u64) -> bool {
+    fn any_started(&self, by: u64) -> bool {
         self.0.first().is_some_and(|(at, _)| *at <= by)
     }
 
     /// Whether any interval overlaps the period.
-    fn any_in_force(&self, from: u64, to: u64) -> bool {
+    fn any_active(&self, from: u64, to: u64) -> bool {
         let begun = &self.0[..self.0.partition_point(|(at, _)| *at <= to)];
         begun.last().is_some_and(|(_, end)| *end >= from)
     }
@@ -329,7 +333,7 @@ fn until(faults: &[(u64, &Fault)], calm_at: u64, at: u64, fault: &Fault) -> u64 
         }
         Fault::Cut { from, to } => ends(&|other| *other == Fault::Mend { from, to }),
         Fault::Narrow { from, to, .. } => ends(&|other| *other == Fault::Widen { from, to }),
-        Fault::Delay { max_ms, .. } if max_ms <= LONGEST_DELAY_MS => 0,
+        Fault::Delay { max_ms, .. } if max_ms <= MAX_HARMLESS_DELAY_MS => 0,
         // The last delayed message is still in flight when the fault ends.
         Fault::Delay { from, to, max_ms, .. } => {
             let is_other =
@@ -350,7 +354,7 @@ fn until(faults: &[(u64, &Fault)], calm_at: u64, at: u64, fault: &Fault) -> u64 
         | Fault::Mend { .. }
         | Fault::Widen { .. } => at,
         // Duplicate datagrams and clock skew break nothing. A snapshot breaks only when one is transferred: see
-        // `breaks_a_snapshot`.
+        // `may_break_snapshot`.
         Fault::Repeat { .. } | Fault::SetClock { .. } | Fault::BreakSnapshot { .. } => 0,
     }
 }

@@ -10,12 +10,12 @@ pub struct Verdict {
     /// The number of checks made. Zero means that the history did not exercise the guarantee.
     pub judged: u64,
     /// The violations, at most ten.
-    pub broken: Vec<Breach>,
+    pub broken: Vec<Violation>,
 }
 
 /// A violation of a guarantee.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Breach {
+pub struct Violation {
     /// The virtual time of the violation, in milliseconds.
     pub at: u64,
     /// A description of what happened, for debugging.
@@ -23,24 +23,24 @@ pub struct Breach {
 }
 
 /// The maximum number of violations reported for one guarantee in one history. A rerun after a fix shows the rest.
-const MOST_TOLD: usize = 10;
+const MAX_VIOLATIONS: usize = 10;
 
 impl Verdict {
-    pub(super) fn of(promise: &'static str, words: &'static str) -> Self {
-        Self { promise, words, judged: 0, broken: Vec::new() }
+    pub(super) fn new(guarantee: &'static str, description: &'static str) -> Self {
+        Self { promise: guarantee, words: description, judged: 0, broken: Vec::new() }
     }
 
     /// Records one check, and a violation unless `holds`.
-    pub(super) fn judge(&mut self, holds: bool, at: u64, words: impl FnOnce() -> String) {
+    pub(super) fn check(&mut self, holds: bool, at: u64, message: impl FnOnce() -> String) {
         self.judged += 1;
-        if !holds && self.broken.len() < MOST_TOLD {
-            self.broken.push(Breach { at, words: words() });
+        if !holds && self.broken.len() < MAX_VIOLATIONS {
+            self.broken.push(Violation { at, words: message() });
         }
     }
 
     /// Records a violation unconditionally.
-    pub(super) fn breach(&mut self, at: u64, words: impl FnOnce() -> String) {
-        self.judge(false, at, words);
+    pub(super) fn fail(&mut self, at: u64, message: impl FnOnce() -> String) {
+        self.check(false, at, message);
     }
 
     /// Whether the guarantee held.

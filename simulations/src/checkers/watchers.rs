@@ -9,80 +9,82 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::Verdict;
-use crate::history::{Asked, History, PRESENCE_PREFIX, Sample, Shown};
-use crate::plan::Ask;
+use crate::history::{History, KeyContents, PRESENCE_PREFIX, RequestRecord, Sample};
+use crate::plan::ClientRequest;
 
 /// The length of the session reference at the start of a field name.
 const REFERENCE_DIGITS: usize = 32;
 
 /// Checks a history.
 pub(super) fn check(history: &History) -> Verdict {
-    let mut verdict = Verdict::of("watch", "a watcher's copy matches the data, and every tracked session is present");
-    for copied in &history.copied {
-        verdict.judge(copied.misfit.is_none(), copied.misfit.as_ref().map_or(0, |(at, _)| *at), || {
-            let words = copied.misfit.as_ref().map(|(_, words)| words.as_str()).unwrap_or_default();
+    let mut verdict = Verdict::new("watch", "a watcher's copy matches the data, and every tracked session is present");
+    for copy in &history.copied {
+        verdict.check(copy.misfit.is_none(), copy.misfit.as_ref().map_or(0, |(at, _)| *at), || {
+            let message = copy.misfit.as_ref().map(|(_, message)| message.as_str()).unwrap_or_default();
             format!(
-                "client {} on n{} watches {}, and received an inconsistent change: {words}",
-                copied.client, copied.node, copied.key
+                "client {} on n{} watches {}, and received an inconsistent change: {message}",
+                copy.client, copy.node, copy.key
             )
         });
     }
-    let Some(last) = history.samples.last().filter(|last| last.at >= history.calm_at && last.is_whole()) else {
+    let Some(last) = history.samples.last().filter(|last| last.at >= history.calm_at && last.is_connected()) else {
         return verdict;
     };
-    copies(history, last, &mut verdict);
-    topics(history, last, &mut verdict);
+    check_copies(history, last, &mut verdict);
+    check_tracking(history, last, &mut verdict);
     verdict
 }
 
 /// Checks that each copy equals what its node shows at the end.
-fn copies(history: &History, last: &Sample, verdict: &mut Verdict) {
-    for copied in &history.copied {
-        let lives = |origin| history.lineage(copied.process).contains(&origin);
-        let Some(seen) = last.nodes[copied.node].as_ref().filter(|seen| lives(seen.origin)) else { continue };
-        let Some(shown) = seen.keys.get(&copied.key) else { continue };
-        let shown = in_order(shown);
-        verdict.judge(shown == copied.known, last.at, || {
+fn check_copies(history: &History, last: &Sample, verdict: &mut Verdict) {
+    for copy in &history.copied {
+        let is_alive = |origin| history.lineage(copy.process).contains(&origin);
+        let Some(observed) = last.nodes[copy.node].as_ref().filter(|observed| is_alive(observed.origin)) else {
+            continue;
+        };
+        let Some(visible) = observed.keys.get(&copy.key) else { continue };
+        let visible = sorted(visible);
+        verdict.check(visible == copy.known, last.at, || {
             format!(
                 "client {} on n{} watches {}, and has {:?} according to its notifications, but the node shows \
-                 {shown:?}",
-                copied.client, copied.node, copied.key, copied.known
+                 {visible:?}",
+                copy.client, copy.node, copy.key, copy.known
             )
         });
     }
 }
 
 /// Sorts a list, because change events do not include an element's position.
-fn in_order(shown: &Shown) -> Shown {
-    let mut shown = shown.clone();
-    if let Shown::List(elements) = &mut shown {
+fn sorted(visible: &KeyContents) -> KeyContents {
+    let mut visible = visible.clone();
+    if let KeyContents::List(elements) = &mut visible {
         elements.sort();
         if elements.is_empty() {
-            return Shown::Missing;
+            return KeyContents::Missing;
         }
     }
-    shown
+    visible
 }
 
 /// Checks that exactly the tracked sessions are present at the end.
-fn topics(history: &History, last: &Sample, verdict: &mut Verdict) {
+fn check_tracking(history: &History, last: &Sample, verdict: &mut Verdict) {
     let named: BTreeSet<&String> = history
         .asked
         .iter()
-        .filter_map(|asked| if let Ask::Track { topic, .. } = &asked.ask { Some(topic) } else { None })
+        .filter_map(|request| if let ClientRequest::Track { topic, .. } = &request.ask { Some(topic) } else { None })
         .collect();
     for topic in named {
         let expected: BTreeSet<(Bytes, Bytes)> =
-            history.asked.iter().filter_map(|asked| tracked(history, last, asked, topic)).collect();
-        for (node, seen) in last.running() {
-            let present: BTreeSet<(Bytes, Bytes)> = match seen.keys.get(&format!("{PRESENCE_PREFIX}{topic}")) {
-                Some(Shown::Hash(fields)) => fields
+            history.asked.iter().filter_map(|request| tracked(history, last, request, topic)).collect();
+        for (node, observed) in last.running() {
+            let present: BTreeSet<(Bytes, Bytes)> = match observed.keys.get(&format!("{PRESENCE_PREFIX}{topic}")) {
+                Some(KeyContents::Hash(fields)) => fields
                     .iter()
                     .map(|(field, meta)| (field.slice(REFERENCE_DIGITS.min(field.len())..), meta.clone()))
                     .collect(),
                 _ => BTreeSet::new(),
             };
-            verdict.judge(present == expected, last.at, || {
+            verdict.check(present == expected, last.at, || {
                 format!("n{node} lists {present:?} as present under {topic}, but the tracked sessions are {expected:?}")
             });
         }
@@ -90,15 +92,19 @@ fn topics(history: &History, last: &Sample, verdict: &mut Verdict) {
 }
 
 /// The key and metadata that a request tracks, if it is still tracked and its process is alive.
-fn tracked(history: &History, last: &Sample, asked: &Asked, topic: &str) -> Option<(Bytes, Bytes)> {
-    let Ask::Track { topic: of, meta } = &asked.ask else { return None };
-    let process = asked.process?;
-    let lives = history.lineage(process).iter().any(|origin| last.running().any(|(_, seen)| seen.origin == *origin));
-    let is_of_client =
-        |other: &&Asked| other.client == asked.client && other.at >= asked.at && !std::ptr::eq(*other, asked);
-    let mut later = history.asked.iter().filter(is_of_client);
+fn tracked(history: &History, last: &Sample, request: &RequestRecord, topic: &str) -> Option<(Bytes, Bytes)> {
+    let ClientRequest::Track { topic: of, meta } = &request.ask else { return None };
+    let process = request.process?;
+    let is_alive =
+        history.lineage(process).iter().any(|origin| last.running().any(|(_, observed)| observed.origin == *origin));
+    let is_same_client = |other: &&RequestRecord| {
+        other.client == request.client && other.at >= request.at && !std::ptr::eq(*other, request)
+    };
+    let mut later = history.asked.iter().filter(is_same_client);
     // Tracking a client again ends its previous session.
-    let is_over = later.any(|other| other.begun.is_some() && matches!(other.ask, Ask::Untrack | Ask::Track { .. }));
-    let is_tracked = of == topic && lives && !is_over && matches!(asked.answer, Some((_, Ok(_))));
-    is_tracked.then(|| (Bytes::from(asked.client.to_string()), Bytes::from(meta.clone())))
+    let is_over = later.any(|other| {
+        other.begun.is_some() && matches!(other.ask, ClientRequest::Untrack | ClientRequest::Track { .. })
+    });
+    let is_tracked = of == topic && is_alive && !is_over && matches!(request.answer, Some((_, Ok(_))));
+    is_tracked.then(|| (Bytes::from(request.client.to_string()), Bytes::from(meta.clone())))
 }

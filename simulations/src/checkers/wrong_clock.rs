@@ -4,7 +4,7 @@
 //! had no established peers to compare it with: its time may then spread to others.
 
 use super::stability::Stability;
-use crate::history::{End, History, Process, Seen};
+use crate::history::{History, NodeSample, Process, ProcessEnd};
 use crate::plan::Fault;
 
 /// The error of the time between a writer and a reader: each may be a second from the true time.
@@ -23,7 +23,7 @@ struct Skew {
 /// The time until which every ready node must use the true time.
 pub(super) fn is_outvoted_until(history: &History) -> u64 {
     let skews = skews(history);
-    let stability = Stability::of(history);
+    let stability = Stability::new(history);
     let mut ends = Vec::new();
     for skew in &skews {
         let overlaps = |other: &Skew| other.node != skew.node && (other.from..other.until).contains(&skew.from);
@@ -58,18 +58,18 @@ fn skews(history: &History) -> Vec<Skew> {
 /// Whether the process whose clock is stepped, if there is one, has had a peer. A lone node follows its own clock.
 fn has_compared(history: &History, skew: &Skew) -> bool {
     let runs =
-        |process: &&Process| process.node == skew.node && process.from <= skew.from && process.was_there(skew.from);
+        |process: &&Process| process.node == skew.node && process.from <= skew.from && process.could_receive(skew.from);
     history.processes.iter().filter(runs).all(|process| {
-        let has_peer = |seen: &Seen| seen.origin == process.origin && seen.ready && !seen.linked.is_empty();
+        let has_peer = |seen: &NodeSample| seen.origin == process.origin && seen.ready && !seen.linked.is_empty();
         history
-            .within(process.from, skew.from)
+            .samples_between(process.from, skew.from)
             .iter()
             .any(|sample| sample.nodes[skew.node].as_ref().is_some_and(has_peer))
     })
 }
 
 fn is_reincarnation(history: &History, process: &Process) -> bool {
-    let ends_here = Some((process.from, End::Reincarnated));
+    let ends_here = Some((process.from, ProcessEnd::Reincarnated));
     history.processes.iter().any(|other| other.node == process.node && other.until == ends_here)
 }
 
@@ -80,7 +80,9 @@ fn joins_a_cluster(stability: &Stability, process: &Process) -> bool {
         let seen = sample.nodes[process.node].as_ref().filter(|seen| seen.origin == process.origin && seen.ready)?;
         Some((sample.at, seen))
     });
-    let (Some(before), Some((ready_at, seen))) = (history.before(process.from).last(), ready_in) else { return false };
+    let (Some(before), Some((ready_at, seen))) = (history.samples_before(process.from).last(), ready_in) else {
+        return false;
+    };
     let established = before
         .running()
         .filter(|(_, other)| other.ready && !other.linked.is_empty() && seen.linked.contains(&other.origin));

@@ -11,30 +11,30 @@ use headcount_cluster::{WallClock, WallMs};
 use crate::full::clock::EPOCH;
 
 /// The virtual time shared by all clocks, in microseconds since the world started.
-pub(crate) type Now = Arc<AtomicU64>;
+pub(crate) type SharedTime = Arc<AtomicU64>;
 
 /// A machine's wall clock.
 #[derive(Debug)]
 pub(crate) struct MachineClock {
-    now: Now,
-    ahead_ms: AtomicI64,
+    now: SharedTime,
+    skew_ms: AtomicI64,
 }
 
 impl MachineClock {
-    pub(crate) fn new(now: &Now) -> Self {
-        Self { now: Arc::clone(now), ahead_ms: AtomicI64::new(0) }
+    pub(crate) fn new(now: &SharedTime) -> Self {
+        Self { now: Arc::clone(now), skew_ms: AtomicI64::new(0) }
     }
 
     /// Sets the skew; a positive value is ahead of true time. Returns whether it changed.
-    pub(crate) fn set(&self, ahead_ms: i64) -> bool {
-        self.ahead_ms.swap(ahead_ms, Ordering::Relaxed) != ahead_ms
+    pub(crate) fn set_skew_ms(&self, skew_ms: i64) -> bool {
+        self.skew_ms.swap(skew_ms, Ordering::Relaxed) != skew_ms
     }
 }
 
 impl WallClock for MachineClock {
     fn now(&self) -> WallMs {
         let true_ms = EPOCH.as_millis() as u64 + self.now.load(Ordering::Relaxed) / 1000;
-        WallMs(true_ms.saturating_add_signed(self.ahead_ms.load(Ordering::Relaxed)))
+        WallMs(true_ms.saturating_add_signed(self.skew_ms.load(Ordering::Relaxed)))
     }
 
     fn monotonic(&self) -> Option<Duration> {

@@ -6,18 +6,18 @@
 
 use std::collections::VecDeque;
 
-use super::event::Piece;
+use super::event::Segment;
 
 /// A connection's slot index, and the slot's generation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ConnectionId {
-    place: u32,
+    index: u32,
     generation: u32,
 }
 
 /// One end of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct End {
+pub(crate) struct Endpoint {
     pub(crate) connection: ConnectionId,
     pub(crate) side: Side,
 }
@@ -28,7 +28,7 @@ pub(crate) enum Side {
     Acceptor,
 }
 
-impl End {
+impl Endpoint {
     /// The other end.
     pub(crate) fn peer(self) -> Self {
         let side = match self.side {
@@ -44,7 +44,7 @@ impl End {
 pub(crate) struct Half {
     pub(crate) node: u32,
     /// The process that owns it, or `None` until one has accepted it.
-    pub(crate) life: Option<u32>,
+    pub(crate) process_id: Option<u32>,
     pub(crate) is_open: bool,
     /// Its outgoing data.
     pub(crate) out: Flow,
@@ -59,11 +59,11 @@ pub(crate) struct Flow {
     /// Whether the sender waits for the reader.
     pub(crate) is_full: bool,
     /// Segments waiting for a partition to heal.
-    pub(crate) stalled: VecDeque<Piece>,
+    pub(crate) stalled: VecDeque<Segment>,
     /// Segments behind a bandwidth limit, each with the arrival time of its last byte.
-    pub(crate) squeezed: VecDeque<(u64, Piece)>,
+    pub(crate) throttled: VecDeque<(u64, Segment)>,
     /// The period in which bytes arrive continuously through a bandwidth limit.
-    pub(crate) trickles: (u64, u64),
+    pub(crate) arrival_period: (u64, u64),
 }
 
 #[derive(Debug)]
@@ -75,37 +75,37 @@ struct Connection {
 /// All connections of a world.
 #[derive(Debug, Default)]
 pub(crate) struct Connections {
-    places: Vec<(u32, Option<Connection>)>,
+    slots: Vec<(u32, Option<Connection>)>,
     free: Vec<u32>,
 }
 
 impl Connections {
     /// Opens a connection and returns the dialer's end.
-    pub(crate) fn open(&mut self, dialer: u32, life: u32, acceptor: u32) -> End {
-        let half = |node, life| Half { node, life, is_open: true, out: Flow::default() };
-        let connection = Connection { dialer: half(dialer, Some(life)), acceptor: half(acceptor, None) };
-        let place = self.free.pop().unwrap_or_else(|| {
-            self.places.push((0, None));
-            self.places.len() as u32 - 1
+    pub(crate) fn open(&mut self, dialer: u32, process_id: u32, acceptor: u32) -> Endpoint {
+        let half = |node, process_id| Half { node, process_id, is_open: true, out: Flow::default() };
+        let connection = Connection { dialer: half(dialer, Some(process_id)), acceptor: half(acceptor, None) };
+        let index = self.free.pop().unwrap_or_else(|| {
+            self.slots.push((0, None));
+            self.slots.len() as u32 - 1
         });
-        let (generation, slot) = &mut self.places[place as usize];
+        let (generation, slot) = &mut self.slots[index as usize];
         *slot = Some(connection);
-        End { connection: ConnectionId { place, generation: *generation }, side: Side::Dialer }
+        Endpoint { connection: ConnectionId { index, generation: *generation }, side: Side::Dialer }
     }
 
     /// Forgets a connection.
     pub(crate) fn remove(&mut self, id: ConnectionId) {
-        if let Some((generation, slot)) = self.places.get_mut(id.place as usize)
+        if let Some((generation, slot)) = self.slots.get_mut(id.index as usize)
             && *generation == id.generation
             && slot.take().is_some()
         {
             *generation += 1;
-            self.free.push(id.place);
+            self.free.push(id.index);
         }
     }
 
-    pub(crate) fn half(&self, end: End) -> Option<&Half> {
-        let (generation, connection) = self.places.get(end.connection.place as usize)?;
+    pub(crate) fn half(&self, end: Endpoint) -> Option<&Half> {
+        let (generation, connection) = self.slots.get(end.connection.index as usize)?;
         let connection = connection.as_ref().filter(|_| *generation == end.connection.generation)?;
         Some(match end.side {
             Side::Dialer => &connection.dialer,
@@ -113,8 +113,8 @@ impl Connections {
         })
     }
 
-    pub(crate) fn half_mut(&mut self, end: End) -> Option<&mut Half> {
-        let (generation, connection) = self.places.get_mut(end.connection.place as usize)?;
+    pub(crate) fn half_mut(&mut self, end: Endpoint) -> Option<&mut Half> {
+        let (generation, connection) = self.slots.get_mut(end.connection.index as usize)?;
         let connection = connection.as_mut().filter(|_| *generation == end.connection.generation)?;
         Some(match end.side {
             Side::Dialer => &mut connection.dialer,
@@ -123,16 +123,16 @@ impl Connections {
     }
 
     /// The ends that satisfy a condition, in slot order.
-    pub(crate) fn ends(&self, wanted: impl Fn(&Half, &Half) -> bool) -> Vec<End> {
+    pub(crate) fn endpoints(&self, filter: impl Fn(&Half, &Half) -> bool) -> Vec<Endpoint> {
         let mut ends = Vec::new();
-        for (place, (generation, connection)) in self.places.iter().enumerate() {
+        for (index, (generation, connection)) in self.slots.iter().enumerate() {
             let Some(Connection { dialer, acceptor }) = connection else { continue };
-            let connection = ConnectionId { place: place as u32, generation: *generation };
-            if wanted(dialer, acceptor) {
-                ends.push(End { connection, side: Side::Dialer });
+            let connection = ConnectionId { index: index as u32, generation: *generation };
+            if filter(dialer, acceptor) {
+                ends.push(Endpoint { connection, side: Side::Dialer });
             }
-            if wanted(acceptor, dialer) {
-                ends.push(End { connection, side: Side::Acceptor });
+            if filter(acceptor, dialer) {
+                ends.push(Endpoint { connection, side: Side::Acceptor });
             }
         }
         ends

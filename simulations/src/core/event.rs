@@ -2,36 +2,36 @@
 
 use bytes::Bytes;
 use headcount_cluster::Class;
-use headcount_cluster::link::handshake::{Answer, Hello};
+use headcount_cluster::link::handshake::{Hello, HelloReply};
 
-use super::connection::End;
+use super::connection::Endpoint;
 use super::gossip::Message;
 
 /// An event that occurs at a scheduled time.
 #[derive(Debug)]
 pub(crate) enum Event {
     /// A segment arrives at one end of a connection.
-    Piece { to: End, piece: Piece },
+    Segment { to: Endpoint, segment: Segment },
     /// A segment from this end has passed a bandwidth limit.
-    Squeezed(End),
+    Throttled(Endpoint),
     /// An end retransmits the data that a partition blocked.
-    Retransmit(End),
+    Retransmit(Endpoint),
     /// A datagram arrives.
     Datagram { from: u32, to: u32, message: Message },
     /// A process's timer fires. It is ignored if the process has ended.
-    Timer { node: u32, life: u32, timer: Timer },
+    Timer { node: u32, process_id: u32, timer: Timer },
 }
 
 /// A segment of a connection.
 #[derive(Debug)]
-pub(crate) enum Piece {
+pub(crate) enum Segment {
     Hello(Box<Hello>),
-    Answer(Box<Answer>),
+    Answer(Box<HelloReply>),
     Frame(Class, Bytes),
     /// A gossip message sent over the link because datagrams do not get through.
     Gossip(Message),
     /// The sender has closed the connection, or its machine has.
-    End(&'static str),
+    Close(&'static str),
 }
 
 /// The timers of a process.
@@ -40,17 +40,17 @@ pub(crate) enum Timer {
     /// The cluster core's wakeup. It is ignored if an earlier one has replaced it.
     Core(u64),
     /// A gossip round is due.
-    Round,
+    GossipRound,
     /// Deadlines are due to be checked.
     Deadlines,
     /// Delayed acknowledgements are due to be sent.
-    Confirmations,
+    Acks,
     /// The next slice of incremental background work is due.
     Work,
     /// A connection attempt has timed out.
-    CallOver(End),
+    ConnectTimeout(Endpoint),
     /// A link that was full may send again.
-    Writable(End),
+    Writable(Endpoint),
     /// A leaving process checks whether it can send its goodbye.
     Leave,
 }

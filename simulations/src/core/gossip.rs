@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use headcount_cluster::core::membership::Sighting;
+use headcount_cluster::core::membership::LiveNode;
 use headcount_cluster::{ClusterConfig, Member, Origin};
 use rand::rngs::SmallRng;
 use rand::{Rng, RngExt};
@@ -22,39 +22,39 @@ const FANOUT: usize = 3;
 const WINDOW: f32 = 100.0;
 
 /// The weight of the prior, as a number of intervals of the expected length.
-const PRIOR_GAPS: f32 = 5.0;
+const PRIOR_INTERVALS: f32 = 5.0;
 
 /// How long a dead incarnation is remembered, in microseconds. It is no longer gossiped after half of that.
-const FORGET_AFTER: u64 = 30_000_000;
+const FORGET_AFTER_MICROS: u64 = 30_000_000;
 
 /// The size of a datagram's header and of each entry, as in chitchat.
 const DATAGRAM_BYTES: usize = 20;
 const ENTRY_BYTES: usize = 50;
 
 /// An odd multiplier for hashing.
-const MIX: u64 = 0x9e37_79b9_7f4a_7c15;
+const HASH_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// A node's heartbeat table, as sent to peers. Clones share it.
 #[derive(Debug, Clone)]
-pub(crate) struct Table(Rc<Shown>);
+pub(crate) struct Table(Rc<TableData>);
 
 #[derive(Debug)]
-struct Shown {
+struct TableData {
     /// Heartbeats by incarnation index, with 0 for unknown ones. The lowest bit says whether it has left.
-    beats: Vec<u32>,
+    heartbeats: Vec<u32>,
     entries: usize,
     hash: u64,
 }
 
 impl Table {
-    fn of(beats: impl Iterator<Item = u32>) -> Self {
+    fn new(heartbeats: impl Iterator<Item = u32>) -> Self {
         let (mut entries, mut hash) = (0, 0);
-        let note = |beat: &u32| {
-            entries += usize::from(*beat > 0);
-            hash = u64::wrapping_add(u64::wrapping_mul(hash, MIX), u64::from(*beat));
+        let accumulate = |heartbeat: &u32| {
+            entries += usize::from(*heartbeat > 0);
+            hash = u64::wrapping_add(u64::wrapping_mul(hash, HASH_MULTIPLIER), u64::from(*heartbeat));
         };
-        let beats = beats.inspect(note).collect();
-        Self(Rc::new(Shown { beats, entries, hash }))
+        let heartbeats = heartbeats.inspect(accumulate).collect();
+        Self(Rc::new(TableData { heartbeats, entries, hash }))
     }
 }
 
@@ -63,32 +63,32 @@ impl Table {
 pub(crate) struct Incarnation {
     pub(crate) member: Member,
     /// Each set of broken links that it published, with its heartbeat at the time.
-    said: Vec<(u32, BTreeSet<Origin>)>,
+    published: Vec<(u32, BTreeSet<Origin>)>,
 }
 
 impl Incarnation {
     pub(crate) fn new(member: Member) -> Self {
-        Self { member, said: Vec::new() }
+        Self { member, published: Vec::new() }
     }
 
     /// How many of its publications are known to a node that knows this heartbeat.
-    fn said_by(&self, beat: u32) -> usize {
-        self.said.partition_point(|(said_at, _)| *said_at <= beat)
+    fn publications_at(&self, heartbeat: u32) -> usize {
+        self.published.partition_point(|(published_at, _)| *published_at <= heartbeat)
     }
 
-    fn sighting(&self, live: Live) -> Sighting {
-        let last = live.said.checked_sub(1).and_then(|last| self.said.get(last));
+    fn sighting(&self, live: LiveMember) -> LiveNode {
+        let last = live.publications.checked_sub(1).and_then(|last| self.published.get(last));
         let broken_links = Some(last.map(|(_, broken)| broken.clone()).unwrap_or_default());
-        Sighting { member: self.member.clone(), left: live.left, broken_links, version: None }
+        LiveNode { member: self.member.clone(), left: live.left, broken_links, version: None }
     }
 }
 
 /// The known state of a live incarnation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Live {
+struct LiveMember {
     id: u32,
     left: bool,
-    said: usize,
+    publications: usize,
 }
 
 /// A datagram.
@@ -127,24 +127,24 @@ impl Message {
 #[derive(Debug)]
 pub(crate) struct Gossip {
     me: u32,
-    beats: Vec<u32>,
-    watches: Vec<Watch>,
+    heartbeats: Vec<u32>,
+    detectors: Vec<FailureDetector>,
     phi_threshold: f32,
-    expected_gap: f32,
-    longest_gap: u64,
+    expected_interval: f32,
+    max_interval: u64,
     /// The live incarnations, as last reported.
-    live: Vec<Live>,
+    live: Vec<LiveMember>,
     dead: Vec<u32>,
     scratch: Vec<u32>,
 }
 
 /// The failure detector's state for one incarnation.
 #[derive(Debug, Clone, Copy, Default)]
-struct Watch {
+struct FailureDetector {
     last: u64,
     dead_since: Option<u64>,
-    gaps: f32,
-    gap_sum: f32,
+    intervals: f32,
+    interval_sum: f32,
     /// The heartbeat at which it was forgotten.
     forgotten_at: u32,
     is_live: bool,
@@ -156,29 +156,29 @@ impl Gossip {
         let micros = |span: Duration| span.as_micros() as u64;
         let mut gossip = Self {
             me,
-            beats: Vec::new(),
-            watches: Vec::new(),
+            heartbeats: Vec::new(),
+            detectors: Vec::new(),
             phi_threshold: config.phi_threshold as f32,
-            expected_gap: micros(config.gossip_interval) as f32 / 2.0,
-            longest_gap: micros(config.max_heartbeat_interval),
+            expected_interval: micros(config.gossip_interval) as f32 / 2.0,
+            max_interval: micros(config.max_heartbeat_interval),
             live: Vec::new(),
             dead: Vec::new(),
             scratch: Vec::new(),
         };
         gossip.grow(me as usize + 1);
-        gossip.beat();
+        gossip.bump_heartbeat();
         gossip
     }
 
     /// Announces from now on that this node has left.
-    pub(crate) fn say_left(&mut self) {
-        self.beats[self.me as usize] |= 1;
+    pub(crate) fn announce_left(&mut self) {
+        self.heartbeats[self.me as usize] |= 1;
     }
 
     /// Publishes which of this node's links are broken.
-    pub(crate) fn say_broken(&mut self, broken: BTreeSet<Origin>, incarnations: &mut [Incarnation]) {
-        self.beat();
-        incarnations[self.me as usize].said.push((self.beats[self.me as usize], broken));
+    pub(crate) fn announce_broken_links(&mut self, broken: BTreeSet<Origin>, incarnations: &mut [Incarnation]) {
+        self.bump_heartbeat();
+        incarnations[self.me as usize].published.push((self.heartbeats[self.me as usize], broken));
     }
 
     /// The message that opens an exchange, with this node's table.
@@ -188,9 +188,9 @@ impl Gossip {
 
     /// Handles a message and returns the reply.
     pub(crate) fn handle(&mut self, now: u64, message: &Message) -> Option<Message> {
-        self.beat();
-        if let Some(Table(shown)) = message.table() {
-            self.merge(now, &shown.beats);
+        self.bump_heartbeat();
+        if let Some(Table(data)) = message.table() {
+            self.merge(now, &data.heartbeats);
         }
         match message {
             Message::Syn(_) => Some(Message::SynAck(self.table(now))),
@@ -201,18 +201,20 @@ impl Gossip {
 
     /// Starts a round, and returns the indexes of the incarnations to contact.
     pub(crate) fn round(&mut self, rng: &mut SmallRng) -> impl Iterator<Item = u32> {
-        self.beat();
+        self.bump_heartbeat();
         let mut pool = std::mem::take(&mut self.scratch);
         pool.clear();
         if self.live.is_empty() {
-            pool.extend((0..self.beats.len() as u32).filter(|id| *id != self.me && self.beats[*id as usize] > 0));
+            pool.extend(
+                (0..self.heartbeats.len() as u32).filter(|id| *id != self.me && self.heartbeats[*id as usize] > 0),
+            );
         } else {
             pool.extend(self.live.iter().map(|live| live.id));
         }
         let mut chosen = [None; FANOUT + 1];
-        for place in chosen.iter_mut().take(FANOUT) {
+        for slot in chosen.iter_mut().take(FANOUT) {
             if !pool.is_empty() {
-                *place = Some(pool.swap_remove(rng.next_u64() as usize % pool.len()));
+                *slot = Some(pool.swap_remove(rng.next_u64() as usize % pool.len()));
             }
         }
         self.scratch = pool;
@@ -224,27 +226,32 @@ impl Gossip {
     }
 
     /// Runs the failure detector. Returns all live incarnations if anything has changed.
-    pub(crate) fn look(&mut self, now: u64, incarnations: &[Incarnation]) -> Option<Vec<Sighting>> {
+    pub(crate) fn detect_failures(&mut self, now: u64, incarnations: &[Incarnation]) -> Option<Vec<LiveNode>> {
         let mut changed = false;
         let mut alive = 0;
         self.dead.clear();
-        for id in 0..self.beats.len() as u32 {
-            if id == self.me || self.beats[id as usize] == 0 {
+        for id in 0..self.heartbeats.len() as u32 {
+            if id == self.me || self.heartbeats[id as usize] == 0 {
                 continue;
             }
             if self.is_alive(now, id) {
-                let beat = self.beats[id as usize];
-                let state = Live { id, left: beat & 1 == 1, said: incarnations[id as usize].said_by(beat) };
+                let heartbeat = self.heartbeats[id as usize];
+                let state = LiveMember {
+                    id,
+                    left: heartbeat & 1 == 1,
+                    publications: incarnations[id as usize].publications_at(heartbeat),
+                };
                 changed |= self.live.get(alive) != Some(&state);
                 if changed {
                     self.live.truncate(alive);
                     self.live.push(state);
                 }
                 alive += 1;
-            } else if self.is_over(now, id) {
-                let watch = &mut self.watches[id as usize];
-                *watch = Watch { forgotten_at: self.beats[id as usize], ..Watch::default() };
-                self.beats[id as usize] = 0;
+            } else if self.is_expired(now, id) {
+                let detector = &mut self.detectors[id as usize];
+                *detector =
+                    FailureDetector { forgotten_at: self.heartbeats[id as usize], ..FailureDetector::default() };
+                self.heartbeats[id as usize] = 0;
             } else {
                 self.dead.push(id);
             }
@@ -255,54 +262,55 @@ impl Gossip {
     }
 
     fn is_alive(&mut self, now: u64, id: u32) -> bool {
-        let (threshold, expected) = (self.phi_threshold, self.expected_gap);
-        let watch = &mut self.watches[id as usize];
-        let mean = (watch.gap_sum + PRIOR_GAPS * expected) / (watch.gaps + PRIOR_GAPS);
-        watch.is_live = watch.gaps > 0.0 && (now - watch.last) as f32 / mean <= threshold;
-        if watch.is_live {
-            watch.dead_since = None;
+        let (threshold, expected) = (self.phi_threshold, self.expected_interval);
+        let detector = &mut self.detectors[id as usize];
+        let mean = (detector.interval_sum + PRIOR_INTERVALS * expected) / (detector.intervals + PRIOR_INTERVALS);
+        detector.is_live = detector.intervals > 0.0 && (now - detector.last) as f32 / mean <= threshold;
+        if detector.is_live {
+            detector.dead_since = None;
         } else {
-            watch.dead_since.get_or_insert(now);
+            detector.dead_since.get_or_insert(now);
             // Discard the old intervals, so that they do not count if it returns.
-            (watch.gaps, watch.gap_sum) = (0.0, 0.0);
+            (detector.intervals, detector.interval_sum) = (0.0, 0.0);
         }
-        watch.is_live
+        detector.is_live
     }
 
-    fn is_over(&self, now: u64, id: u32) -> bool {
-        self.watches[id as usize].dead_since.is_some_and(|since| now >= since + FORGET_AFTER)
+    fn is_expired(&self, now: u64, id: u32) -> bool {
+        self.detectors[id as usize].dead_since.is_some_and(|since| now >= since + FORGET_AFTER_MICROS)
     }
 
-    fn beat(&mut self) {
-        self.beats[self.me as usize] += 2;
+    fn bump_heartbeat(&mut self) {
+        self.heartbeats[self.me as usize] += 2;
     }
 
     fn grow(&mut self, count: usize) {
-        if self.beats.len() < count {
-            self.beats.resize(count, 0);
-            self.watches.resize(count, Watch::default());
+        if self.heartbeats.len() < count {
+            self.heartbeats.resize(count, 0);
+            self.detectors.resize(count, FailureDetector::default());
         }
     }
 
     fn table(&self, now: u64) -> Table {
-        let is_shown =
-            |watch: &Watch| watch.is_live || watch.dead_since.is_none_or(|since| now <= since + FORGET_AFTER / 2);
-        let shown = |(beat, watch): (&u32, &Watch)| if is_shown(watch) { *beat } else { 0 };
-        Table::of(self.beats.iter().zip(&self.watches).map(shown))
+        let is_gossiped = |detector: &FailureDetector| {
+            detector.is_live || detector.dead_since.is_none_or(|since| now <= since + FORGET_AFTER_MICROS / 2)
+        };
+        let data = |(heartbeat, detector): (&u32, &FailureDetector)| if is_gossiped(detector) { *heartbeat } else { 0 };
+        Table::new(self.heartbeats.iter().zip(&self.detectors).map(data))
     }
 
     fn merge(&mut self, now: u64, table: &[u32]) {
         self.grow(table.len());
         for (id, theirs) in table.iter().enumerate() {
-            let mine = &mut self.beats[id];
+            let mine = &mut self.heartbeats[id];
             if *theirs <= *mine || id as u32 == self.me {
                 continue;
             }
-            let watch = &mut self.watches[id];
+            let detector = &mut self.detectors[id];
             if *mine > 0 {
-                watch.hear(now, self.longest_gap);
+                detector.record_heartbeat(now, self.max_interval);
                 *mine = *theirs;
-            } else if *theirs > watch.forgotten_at {
+            } else if *theirs > detector.forgotten_at {
                 // The first heartbeat proves nothing: it may be an old one from a dead node.
                 *mine = *theirs;
             }
@@ -310,16 +318,16 @@ impl Gossip {
     }
 }
 
-impl Watch {
-    fn hear(&mut self, now: u64, longest_gap: u64) {
-        let gap = now - self.last;
-        if self.last > 0 && gap <= longest_gap {
-            self.gaps += 1.0;
-            self.gap_sum += gap as f32;
-            if self.gaps > WINDOW {
+impl FailureDetector {
+    fn record_heartbeat(&mut self, now: u64, max_interval: u64) {
+        let interval = now - self.last;
+        if self.last > 0 && interval <= max_interval {
+            self.intervals += 1.0;
+            self.interval_sum += interval as f32;
+            if self.intervals > WINDOW {
                 // Decay the older intervals instead of keeping a list of recent ones.
-                self.gaps -= 1.0;
-                self.gap_sum *= (WINDOW) / (WINDOW + 1.0);
+                self.intervals -= 1.0;
+                self.interval_sum *= (WINDOW) / (WINDOW + 1.0);
             }
         }
         self.last = now;

@@ -6,9 +6,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use super::clock::{MachineClock, Now};
-use super::connection::End;
-use super::event::{Piece, Timer};
+use super::clock::{MachineClock, SharedTime};
+use super::connection::Endpoint;
+use super::event::{Segment, Timer};
 use super::gossip::Message;
 use super::process::Process;
 
@@ -40,12 +40,12 @@ pub(crate) struct Inbox {
 /// Network input for a process.
 #[derive(Debug)]
 pub(crate) enum Input {
-    Piece { to: End, piece: Piece },
+    Segment { to: Endpoint, segment: Segment },
     Datagram { from: u32, message: Message },
 }
 
 impl Machine {
-    pub(crate) fn new(now: &Now) -> Self {
+    pub(crate) fn new(now: &SharedTime) -> Self {
         Self {
             has_power: true,
             clock: Arc::new(MachineClock::new(now)),
@@ -56,7 +56,7 @@ impl Machine {
         }
     }
 
-    pub(crate) fn keep(&mut self, input: Input) {
+    pub(crate) fn buffer_input(&mut self, input: Input) {
         if matches!(input, Input::Datagram { .. }) {
             if self.inbox.datagrams == MAX_WAITING_DATAGRAMS {
                 return;
@@ -66,12 +66,12 @@ impl Machine {
         self.inbox.input.push_back(input);
     }
 
-    pub(crate) fn keep_timer(&mut self, timer: Timer) {
+    pub(crate) fn buffer_timer(&mut self, timer: Timer) {
         self.inbox.timers.push_back(timer);
     }
 
-    pub(crate) fn keep_job(&mut self, number: u64) {
-        self.inbox.jobs.push(number);
+    pub(crate) fn buffer_job(&mut self, id: u64) {
+        self.inbox.jobs.push(id);
     }
 
     pub(crate) fn take_inbox(&mut self) -> Inbox {

@@ -36,12 +36,12 @@ use headcount::{Config, Limits};
 use headcount_cluster::ClusterConfig;
 use headcount_cluster::knobs::KnobGuard;
 
-use self::connection::End;
-use self::event::{Event, Piece};
+use self::connection::Endpoint;
+use self::event::{Event, Segment};
 use self::jobs::Jobs;
 use self::machine::{Input, Machine};
-use self::net::{Net, size};
-use self::process::{Birth, Process, addr_of};
+use self::net::{Net, wire_size};
+use self::process::{Process, ProcessParams, addr_of};
 use crate::plan::{Plan, Settings};
 use crate::{entropy, knobs};
 
@@ -49,7 +49,7 @@ use crate::{entropy, knobs};
 const SEED_NODES: usize = 3;
 
 /// The close reason for the connections of a dead process.
-const DIED: &str = "the peer closed the connection";
+const PROCESS_DIED: &str = "the peer closed the connection";
 
 /// A discrete-event simulation of node cores. It is driven as a [`Stage`](crate::stage::Stage).
 pub struct CoreWorld {
@@ -60,7 +60,7 @@ pub struct CoreWorld {
     net: Net,
     machines: Vec<Machine>,
     jobs: Jobs,
-    last_life: u32,
+    last_process_id: u32,
     /// Declared last, so that the nodes are dropped with the limits that they ran with.
     _knobs: Option<KnobGuard>,
 }
@@ -79,9 +79,10 @@ impl CoreWorld {
     pub fn new(seed: u64, nodes: usize, settings: &Settings) -> Self {
         let net = Net::new(entropy::derive(seed, u64::MAX), settings.latency_ms);
         let machines = (0..nodes).map(|_| Machine::new(net.clock())).collect();
-        let configs = (0..nodes as u32).map(|node| Rc::new(config_of(node, nodes, settings.config()))).collect();
+        let configs = (0..nodes as u32).map(|node| Rc::new(node_config(node, nodes, settings.config()))).collect();
         let limits = settings.config().presence_limits();
-        let mut world = Self { seed, configs, limits, net, machines, jobs: Jobs::new(), last_life: 0, _knobs: None };
+        let mut world =
+            Self { seed, configs, limits, net, machines, jobs: Jobs::new(), last_process_id: 0, _knobs: None };
         for node in 0..nodes as u32 {
             world.start(node);
         }
@@ -90,7 +91,7 @@ impl CoreWorld {
 
     /// Starts recording a line of text for each delivery.
     pub fn keep_lines(&mut self) {
-        self.net.trace.keep_lines();
+        self.net.trace.record_lines();
     }
 
     /// Returns the lines recorded so far.
@@ -115,7 +116,7 @@ impl CoreWorld {
                 return;
             }
             if let Some(event) = self.net.queue.pop() {
-                self.happen(event);
+                self.handle_event(event);
                 self.poll_woken();
             }
         }
@@ -126,16 +127,16 @@ impl CoreWorld {
         if self.jobs.is_empty() || until / 1000 == self.net.now / 1000 {
             return None;
         }
-        let stands_ms = self.jobs.run_clock(until / 1000);
-        self.jobs.has_woken().then_some(stands_ms * 1000)
+        let reached_ms = self.jobs.advance_clock(until / 1000);
+        self.jobs.has_woken().then_some(reached_ms * 1000)
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         match event {
-            Event::Piece { to, piece } => self.piece_arrives(to, piece),
-            Event::Squeezed(end) => {
-                while let Some(piece) = self.net.take_squeezed(end) {
-                    self.piece_arrives(end.peer(), piece);
+            Event::Segment { to, segment } => self.deliver_segment(to, segment),
+            Event::Throttled(end) => {
+                while let Some(segment) = self.net.take_throttled(end) {
+                    self.deliver_segment(end.peer(), segment);
                 }
             }
             Event::Retransmit(end) => self.net.retransmit(end),
@@ -144,68 +145,68 @@ impl CoreWorld {
                 if machine.process.is_none() {
                     return;
                 }
-                self.net.note_datagram(from, to, &message);
+                self.net.record_datagram(from, to, &message);
                 if machine.is_paused {
-                    machine.keep(Input::Datagram { from, message });
+                    machine.buffer_input(Input::Datagram { from, message });
                 } else {
-                    self.take(to, Input::Datagram { from, message });
+                    self.handle_input(to, Input::Datagram { from, message });
                 }
             }
-            Event::Timer { node, life, timer } => {
+            Event::Timer { node, process_id, timer } => {
                 let machine = &mut self.machines[node as usize];
-                if machine.process.as_ref().is_none_or(|process| process.life() != life) {
+                if machine.process.as_ref().is_none_or(|process| process.process_id() != process_id) {
                     return;
                 }
                 if machine.is_paused {
-                    machine.keep_timer(timer);
+                    machine.buffer_timer(timer);
                 } else {
-                    self.turn(node, |process, net| process.handle_timer(net, timer));
+                    self.run_turn(node, |process, net| process.handle_timer(net, timer));
                 }
             }
         }
     }
 
-    fn piece_arrives(&mut self, to: End, piece: Piece) {
+    fn deliver_segment(&mut self, to: Endpoint, segment: Segment) {
         let Some(half) = self.net.connections.half(to) else { return };
-        let (node, life, is_open) = (half.node, half.life, half.is_open);
+        let (node, process_id, is_open) = (half.node, half.process_id, half.is_open);
         let machine = &mut self.machines[node as usize];
-        let is_end = matches!(piece, Piece::End(_));
+        let is_end = matches!(segment, Segment::Close(_));
         if !machine.has_power {
             if is_end {
-                self.net.vanish(to);
+                self.net.close_silently(to);
             }
             return;
         }
-        self.net.note_piece(to, &piece);
-        let runs = machine.process.as_ref().map(|process| process.life());
-        let is_known = is_open && (life == runs || life.is_none()) && runs.is_some();
+        self.net.record_segment(to, &segment);
+        let running_id = machine.process.as_ref().map(|process| process.process_id());
+        let is_known = is_open && (process_id == running_id || process_id.is_none()) && running_id.is_some();
         match (is_known, is_end) {
-            (false, true) => self.net.vanish(to),
-            (false, false) => self.net.answer_with_reset(to),
-            (true, _) if machine.is_paused => machine.keep(Input::Piece { to, piece }),
-            (true, _) => self.take(node, Input::Piece { to, piece }),
+            (false, true) => self.net.close_silently(to),
+            (false, false) => self.net.send_reset(to),
+            (true, _) if machine.is_paused => machine.buffer_input(Input::Segment { to, segment }),
+            (true, _) => self.handle_input(node, Input::Segment { to, segment }),
         }
     }
 
-    fn take(&mut self, node: u32, input: Input) {
+    fn handle_input(&mut self, node: u32, input: Input) {
         match input {
             Input::Datagram { from, message } => {
-                self.turn(node, |process, net| process.handle_datagram(net, from, &message));
+                self.run_turn(node, |process, net| process.handle_datagram(net, from, &message));
             }
-            Input::Piece { to, piece } => {
-                self.net.was_read(to, size(&piece));
-                self.turn(node, |process, net| process.handle_piece(net, to, piece));
+            Input::Segment { to, segment } => {
+                self.net.release_window(to, wire_size(&segment));
+                self.run_turn(node, |process, net| process.handle_segment(net, to, segment));
             }
         }
     }
 
     /// Runs one turn of a process, including its follow-up work.
-    fn turn(&mut self, node: u32, act: impl FnOnce(&mut Process, &mut Net)) {
+    fn run_turn(&mut self, node: u32, act: impl FnOnce(&mut Process, &mut Net)) {
         let Some(process) = &mut self.machines[node as usize].process else { return };
         act(process, &mut self.net);
-        process.follow_up(&mut self.net);
+        process.run_pending(&mut self.net);
         if process.has_ended() {
-            self.end(node);
+            self.end_process(node);
         }
     }
 
@@ -215,10 +216,10 @@ impl CoreWorld {
             for number in self.jobs.take_woken() {
                 let Some(node) = self.jobs.node_of(number) else { continue };
                 if self.machines[node as usize].is_paused {
-                    self.machines[node as usize].keep_job(number);
+                    self.machines[node as usize].buffer_job(number);
                 } else {
                     self.jobs.poll(number);
-                    self.turn(node, |_, _| {});
+                    self.run_turn(node, |_, _| {});
                 }
             }
         }
@@ -234,50 +235,50 @@ impl CoreWorld {
         }
         machine.has_power = true;
         machine.starts += 1;
-        self.last_life += 1;
-        let birth = Birth {
+        self.last_process_id += 1;
+        let params = ProcessParams {
             node,
-            life: self.last_life,
+            process_id: self.last_process_id,
             config: Rc::clone(&self.configs[node as usize]),
             limits: self.limits.clone(),
             clock: Arc::clone(&machine.clock),
             seed: entropy::derive(entropy::derive(self.seed, u64::from(node)), machine.starts),
         };
-        machine.process = Some(Box::new(Process::start(birth, &self.net)));
-        self.turn(node, |_, _| {});
+        machine.process = Some(Box::new(Process::start(params, &self.net)));
+        self.run_turn(node, |_, _| {});
         true
     }
 
     /// Ends a process. Its machine closes its connections.
-    fn end(&mut self, node: u32) -> bool {
-        self.bury(node, |net, end| net.close(end, DIED))
+    fn end_process(&mut self, node: u32) -> bool {
+        self.remove_process(node, |net, end| net.close(end, PROCESS_DIED))
     }
 
     /// Powers off a machine, without notifying its peers.
     fn power_off(&mut self, node: u32) -> bool {
-        let runs = self.bury(node, Net::vanish);
-        if runs {
+        let was_running = self.remove_process(node, Net::close_silently);
+        if was_running {
             self.machines[node as usize].has_power = false;
         }
-        runs
+        was_running
     }
 
-    fn bury(&mut self, node: u32, mut part_with: impl FnMut(&mut Net, End)) -> bool {
+    fn remove_process(&mut self, node: u32, mut disconnect: impl FnMut(&mut Net, Endpoint)) -> bool {
         let machine = &mut self.machines[node as usize];
         let Some(process) = machine.process.take() else { return false };
         machine.is_paused = false;
         machine.take_inbox();
-        for end in self.net.ends_of(node, process.life()) {
-            part_with(&mut self.net, end);
+        for end in self.net.endpoints_of(node, process.process_id()) {
+            disconnect(&mut self.net, end);
         }
-        self.jobs.drop_all_of(node);
+        self.jobs.cancel_all(node);
         true
     }
 
     fn leave(&mut self, node: u32) -> bool {
         let machine = &mut self.machines[node as usize];
         let left = machine.process.as_mut().is_some_and(|process| process.leave(&mut self.net));
-        self.turn(node, |_, _| {});
+        self.run_turn(node, |_, _| {});
         left
     }
 
@@ -293,27 +294,27 @@ impl CoreWorld {
             return false;
         }
         let Some(process) = &machine.process else { return false };
-        let life = process.life();
+        let process_id = process.process_id();
         let inbox = machine.take_inbox();
         for input in inbox.input {
             let is_open = match &input {
-                Input::Piece { to, .. } => self.net.connections.half(*to).is_some_and(|half| half.is_open),
+                Input::Segment { to, .. } => self.net.connections.half(*to).is_some_and(|half| half.is_open),
                 Input::Datagram { .. } => true,
             };
             if is_open {
-                self.take(node, input);
+                self.handle_input(node, input);
             }
         }
         for timer in inbox.timers {
-            self.net.call_at(self.net.now, node, life, timer);
+            self.net.schedule_timer(self.net.now, node, process_id, timer);
         }
-        self.jobs.put_back(&inbox.jobs);
+        self.jobs.requeue(&inbox.jobs);
         self.poll_woken();
         true
     }
 }
 
-fn config_of(node: u32, nodes: usize, mut config: Config) -> ClusterConfig {
+fn node_config(node: u32, nodes: usize, mut config: Config) -> ClusterConfig {
     config.name = Some(format!("n{node}"));
     config.listen = addr_of(node).to_string();
     config.seeds = (0..nodes.min(SEED_NODES) as u32).map(|seed| addr_of(seed).to_string()).collect();

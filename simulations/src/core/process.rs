@@ -13,28 +13,28 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount::node::{FINISH_DEADLINE, FLUSH_INTERVAL, LEAVE_DEADLINE};
 use headcount::{ClusterPresence, Limits, Member, MemberState};
-use headcount_cluster::core::detour::{Ask, Detour};
-use headcount_cluster::core::{Core, Output, Phase, Reached};
+use headcount_cluster::core::tcp_fallback::{GossipRoute, TcpFallback};
+use headcount_cluster::core::{Core, DialResult, Output, Phase};
 use headcount_cluster::link::frame::ControlFrame;
-use headcount_cluster::link::handshake::{Answer, Hello, Intent, PROTOCOL_MAX};
+use headcount_cluster::link::handshake::{Hello, HelloReply, Intent, PROTOCOL_MAX};
 use headcount_cluster::{Class, ClusterClock, ClusterConfig, ClusterEvent, Link, WallClock};
 use headcount_presence::core::State;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
 use super::clock::MachineClock;
-use super::connection::End;
-use super::event::{Piece, Timer};
+use super::connection::Endpoint;
+use super::event::{Segment, Timer};
 use super::gossip::{Gossip, Incarnation, Message};
 use super::net::Net;
-use super::shell::{CallLater, Shell};
+use super::shell::{Scheduler, Shell};
 
 /// A process. Times are in microseconds since the world started.
 #[derive(Debug)]
 pub(crate) struct Process {
     node: u32,
     /// The process's unique id in the world.
-    life: u32,
+    process_id: u32,
     config: Rc<ClusterConfig>,
     limits: Limits,
     machine_clock: Arc<MachineClock>,
@@ -46,35 +46,35 @@ pub(crate) struct Process {
     /// When the core is called next.
     wakes_at: Option<u64>,
     /// The core's call number for each pending connection attempt.
-    calls: BTreeMap<End, u64>,
-    links: BTreeMap<End, Link>,
+    dials: BTreeMap<Endpoint, u64>,
+    links: BTreeMap<Endpoint, Link>,
     /// The connections of links, by their numbers.
-    ends: BTreeMap<u64, End>,
+    endpoints: BTreeMap<u64, Endpoint>,
     /// Set once gossip has started.
     gossip: Option<Gossip>,
-    detour: Detour,
+    tcp_fallback: TcpFallback,
     shell: Option<Shell>,
-    leaving: Option<Leaving>,
+    leaving: Option<LeavePhase>,
     /// Whether it has ended by itself.
     has_ended: bool,
 }
 
 /// The phases of a graceful leave, as in `Node::leave`.
 #[derive(Debug)]
-enum Leaving {
+enum LeavePhase {
     /// Waiting for open calls to complete.
     Finishing { since: u64 },
     /// Flushing writes to peers.
     Flushing { until: u64 },
     /// Sending goodbyes.
-    Parting,
+    Announcing,
 }
 
 /// What a process is started with.
 #[derive(Debug)]
-pub(crate) struct Birth {
+pub(crate) struct ProcessParams {
     pub(crate) node: u32,
-    pub(crate) life: u32,
+    pub(crate) process_id: u32,
     pub(crate) config: Rc<ClusterConfig>,
     pub(crate) limits: Limits,
     pub(crate) clock: Arc<MachineClock>,
@@ -83,13 +83,13 @@ pub(crate) struct Birth {
 
 impl Process {
     /// Starts the process, which first contacts its seed nodes.
-    pub(crate) fn start(birth: Birth, net: &Net) -> Self {
-        let Birth { node, life, config, limits, clock, seed } = birth;
-        let mut core = Core::new(Rc::clone(&config), time(net.now), clock.now(), seed);
+    pub(crate) fn start(params: ProcessParams, net: &Net) -> Self {
+        let ProcessParams { node, process_id, config, limits, clock, seed } = params;
+        let mut core = Core::new(Rc::clone(&config), from_micros(net.now), clock.now(), seed);
         core.start();
         Self {
             node,
-            life,
+            process_id,
             config,
             limits,
             clock: Arc::new(ClusterClock::new(Arc::clone(&clock) as _)),
@@ -99,11 +99,11 @@ impl Process {
             rng: SmallRng::seed_from_u64(!seed),
             core,
             wakes_at: None,
-            calls: BTreeMap::new(),
+            dials: BTreeMap::new(),
             links: BTreeMap::new(),
-            ends: BTreeMap::new(),
+            endpoints: BTreeMap::new(),
             gossip: None,
-            detour: Detour::default(),
+            tcp_fallback: TcpFallback::default(),
             shell: None,
             leaving: None,
             has_ended: false,
@@ -111,8 +111,8 @@ impl Process {
     }
 
     /// The process's unique id in the world.
-    pub(crate) fn life(&self) -> u32 {
-        self.life
+    pub(crate) fn process_id(&self) -> u32 {
+        self.process_id
     }
 
     /// A presence handle, from when the node is listening until it starts to leave.
@@ -142,36 +142,36 @@ impl Process {
 
     /// Handles a datagram.
     pub(crate) fn handle_datagram(&mut self, net: &mut Net, from: u32, message: &Message) {
-        self.detour.heard(addr_of(from));
+        self.tcp_fallback.record_datagram(addr_of(from));
         let Some(gossip) = &mut self.gossip else { return };
-        if let Some(answer) = gossip.handle(net.now, message) {
-            net.send_datagram(self.node, from, answer);
+        if let Some(reply) = gossip.handle(net.now, message) {
+            net.send_datagram(self.node, from, reply);
         }
     }
 
     /// Handles a segment of a connection.
-    pub(crate) fn handle_piece(&mut self, net: &mut Net, to: End, piece: Piece) {
-        match piece {
-            Piece::Hello(hello) => self.answer(net, to, &hello),
-            Piece::Answer(answer) => {
-                let reached = match *answer {
-                    Answer::Accepted { member, version } => Reached::Accepted(member, version),
-                    Answer::Refused(refusal) => Reached::Refused(refusal),
+    pub(crate) fn handle_segment(&mut self, net: &mut Net, to: Endpoint, segment: Segment) {
+        match segment {
+            Segment::Hello(hello) => self.handle_hello(net, to, &hello),
+            Segment::Answer(reply) => {
+                let outcome = match *reply {
+                    HelloReply::Accepted { member, version } => DialResult::Accepted(member, version),
+                    HelloReply::Refused(refusal) => DialResult::Refused(refusal),
                 };
-                self.call_over(net, to, reached);
+                self.finish_dial(net, to, outcome);
             }
-            Piece::Frame(class, payload) => self.take_frame(net, to, class, &payload),
-            Piece::Gossip(message) => {
+            Segment::Frame(class, payload) => self.handle_frame(net, to, class, &payload),
+            Segment::Gossip(message) => {
                 let (Some(link), Some(gossip)) = (self.links.get(&to), &mut self.gossip) else { return };
-                link.heard(time(net.now));
-                if let Some(answer) = gossip.handle(net.now, &message) {
-                    net.send(to, Piece::Gossip(answer));
+                link.record_received(from_micros(net.now));
+                if let Some(reply) = gossip.handle(net.now, &message) {
+                    net.send(to, Segment::Gossip(reply));
                 }
             }
-            Piece::End(reason) => {
-                self.call_over(net, to, Reached::Nobody(reason.to_owned()));
+            Segment::Close(reason) => {
+                self.finish_dial(net, to, DialResult::Unreachable(reason.to_owned()));
                 if let Some(link) = self.links.get(&to) {
-                    self.core.handle_lost(time(net.now), link, reason);
+                    self.core.handle_lost(from_micros(net.now), link, reason);
                 }
                 net.close(to, reason);
             }
@@ -184,36 +184,38 @@ impl Process {
             Timer::Core(at) => {
                 if self.wakes_at == Some(at) {
                     self.wakes_at = None;
-                    self.listen_closely(net);
-                    self.core.handle_time(time(net.now));
+                    self.record_partial_reads(net);
+                    self.core.handle_time(from_micros(net.now));
                 }
             }
-            Timer::Round => self.gossip_round(net),
-            Timer::Deadlines => self.work(net, Shell::look_at_deadlines),
-            Timer::Confirmations => self.work(net, Shell::release_confirmations),
-            Timer::Work => self.work(net, Shell::go_on_working),
-            Timer::CallOver(end) => {
-                if self.calls.contains_key(&end) {
-                    self.call_over(net, end, Reached::Nobody("nothing answered in time".to_owned()));
+            Timer::GossipRound => self.gossip_round(net),
+            Timer::Deadlines => self.run_shell(net, Shell::check_deadlines),
+            Timer::Acks => self.run_shell(net, Shell::flush_acks),
+            Timer::Work => self.run_shell(net, Shell::continue_work),
+            Timer::ConnectTimeout(end) => {
+                if self.dials.contains_key(&end) {
+                    self.finish_dial(net, end, DialResult::Unreachable("nothing answered in time".to_owned()));
                 }
             }
             Timer::Writable(end) => self.write(net, end),
-            Timer::Leave => self.go_on_leaving(net),
+            Timer::Leave => self.continue_leave(net),
         }
     }
 
     /// Performs all pending work. Call it after every input, and after polling jobs.
-    pub(crate) fn follow_up(&mut self, net: &mut Net) {
+    pub(crate) fn run_pending(&mut self, net: &mut Net) {
         loop {
-            self.obey_core(net);
+            self.drain_core(net);
             if !self.pump(net) {
                 break;
             }
         }
         if let Some(shell) = &mut self.shell {
-            shell.watch_time(&mut |after, timer| net.call_at(net.now + micros(after), self.node, self.life, timer));
+            shell.schedule_timers(&mut |after, timer| {
+                net.schedule_timer(net.now + micros(after), self.node, self.process_id, timer)
+            });
         }
-        if matches!(self.leaving, Some(Leaving::Parting)) && self.core.parting().is_some() {
+        if matches!(self.leaving, Some(LeavePhase::Announcing)) && self.core.leave_outcome().is_some() {
             self.has_ended = true;
         }
         self.wake_core(net);
@@ -224,61 +226,61 @@ impl Process {
         let due = self.core.next_wake().map(|at| at.as_nanos().div_ceil(1_000) as u64);
         if let Some(at) = due.filter(|at| self.wakes_at.is_none_or(|planned| *at < planned)) {
             self.wakes_at = Some(at);
-            self.call_at(net, at.max(net.now), Timer::Core(at));
+            self.schedule_at(net, at.max(net.now), Timer::Core(at));
         }
     }
 
-    fn obey_core(&mut self, net: &mut Net) {
+    fn drain_core(&mut self, net: &mut Net) {
         while let Some(output) = self.core.poll_output() {
-            self.carry_out(net, output);
+            self.execute(net, output);
         }
     }
 
-    fn carry_out(&mut self, net: &mut Net, output: Output) {
+    fn execute(&mut self, net: &mut Net, output: Output) {
         match output {
             Output::Resolve { name, .. } => unreachable!("{name} is not an IP address"),
-            Output::Call { number, to, hello } => {
-                let end = net.dial(self.node, self.life, node_at(to), Piece::Hello(hello));
-                self.calls.insert(end, number);
-                self.call_after(net, self.config.connect_timeout, Timer::CallOver(end));
+            Output::Dial { number, to, hello } => {
+                let end = net.dial(self.node, self.process_id, node_at(to), Segment::Hello(hello));
+                self.dials.insert(end, number);
+                self.schedule_after(net, self.config.connect_timeout, Timer::ConnectTimeout(end));
             }
-            Output::Gossip => self.start_gossip(net),
-            Output::Greet(addr) => {
+            Output::StartGossip => self.start_gossip(net),
+            Output::GossipWith(addr) => {
                 if let Some(syn) = self.gossip.as_ref().map(|gossip| gossip.syn(net.now)) {
-                    self.ask(net, addr, syn);
+                    self.send_syn(net, addr, syn);
                 }
             }
-            Output::SayLeft => {
+            Output::PublishLeft => {
                 if let Some(gossip) = &mut self.gossip {
-                    gossip.say_left();
+                    gossip.announce_left();
                 }
             }
-            Output::SayBroken(broken) => {
+            Output::PublishBrokenLinks(broken) => {
                 if let Some(gossip) = &mut self.gossip {
-                    gossip.say_broken(broken, &mut net.incarnations);
+                    gossip.announce_broken_links(broken, &mut net.incarnations);
                 }
             }
-            Output::CorrectClock(by_ms) => self.clock.correct(by_ms),
+            Output::CorrectClock(by_ms) => self.clock.set_correction(by_ms),
             Output::Send(link) => {
-                if let Some(end) = self.ends.get(&link.number()) {
+                if let Some(end) = self.endpoints.get(&link.number()) {
                     self.write(net, *end);
                 }
             }
-            Output::Close(link) => self.hang_up(net, &link),
-            Output::Tell(event) => {
+            Output::Close(link) => self.close_link(net, &link),
+            Output::Emit(event) => {
                 self.has_ended |= matches!(event, ClusterEvent::Superseded { .. });
-                self.tell(net, event);
+                self.notify_shell(net, event);
             }
             Output::Started(result) => self.has_ended |= result.is_err(),
         }
     }
 
-    fn call_at(&self, net: &mut Net, at: u64, timer: Timer) {
-        net.call_at(at, self.node, self.life, timer);
+    fn schedule_at(&self, net: &mut Net, at: u64, timer: Timer) {
+        net.schedule_timer(at, self.node, self.process_id, timer);
     }
 
-    fn call_after(&self, net: &mut Net, span: Duration, timer: Timer) {
-        self.call_at(net, net.now + micros(span), timer);
+    fn schedule_after(&self, net: &mut Net, span: Duration, timer: Timer) {
+        self.schedule_at(net, net.now + micros(span), timer);
     }
 
     // ---- gossip
@@ -288,27 +290,27 @@ impl Process {
         self.gossip = Some(Gossip::new(net.incarnations.len() as u32 - 1, &self.config));
         if self.shell.is_none() {
             self.shell = Some(Shell::new(self.core.me(), self.limits.clone(), Arc::clone(&self.clock) as _, self.seed));
-            self.call_at(net, net.now, Timer::Round);
+            self.schedule_at(net, net.now, Timer::GossipRound);
         }
-        self.core.handle_gossip_begun();
+        self.core.handle_gossip_started();
     }
 
     fn gossip_round(&mut self, net: &mut Net) {
-        self.call_after(net, self.config.gossip_interval, Timer::Round);
-        self.show_table(net);
-        if let Some(live) = self.gossip.as_mut().and_then(|gossip| gossip.look(net.now, &net.incarnations)) {
-            self.core.handle_live(time(net.now), &live);
+        self.schedule_after(net, self.config.gossip_interval, Timer::GossipRound);
+        self.send_table(net);
+        if let Some(live) = self.gossip.as_mut().and_then(|gossip| gossip.detect_failures(net.now, &net.incarnations)) {
+            self.core.handle_live(from_micros(net.now), &live);
         }
-        self.core.handle_round(time(net.now), self.machine_clock.now());
-        self.obey_core(net);
+        self.core.handle_round(from_micros(net.now), self.machine_clock.now());
+        self.drain_core(net);
         if let Some(shell) = &self.shell {
             shell.shared().write(State::handle_gossip);
             shell.shared().wake();
         }
-        self.work(net, Shell::start_work);
+        self.run_shell(net, Shell::start_work);
     }
 
-    fn show_table(&mut self, net: &mut Net) {
+    fn send_table(&mut self, net: &mut Net) {
         let Some(gossip) = &mut self.gossip else { return };
         let chosen: [Option<u32>; 4] = {
             let mut chosen = gossip.round(&mut self.rng);
@@ -318,18 +320,18 @@ impl Process {
         for id in chosen.into_iter().flatten() {
             let addr = net.incarnations[id as usize].member.addr;
             if node_at(addr) != self.node {
-                self.ask(net, addr, syn.clone());
+                self.send_syn(net, addr, syn.clone());
             }
         }
     }
 
     /// Sends the gossip table to a node, also over the link if datagrams go unanswered.
-    fn ask(&mut self, net: &mut Net, addr: SocketAddr, syn: Message) {
+    fn send_syn(&mut self, net: &mut Net, addr: SocketAddr, syn: Message) {
         let link = self.links.iter().find(|(_, link)| link.peer().addr == addr).map(|(end, _)| *end);
-        if self.detour.ask(addr) != Ask::ByDatagram
+        if self.tcp_fallback.route_request(addr) != GossipRoute::Datagram
             && let Some(end) = link
         {
-            net.send(end, Piece::Gossip(syn.clone()));
+            net.send(end, Segment::Gossip(syn.clone()));
         }
         net.send_datagram(self.node, node_at(addr), syn);
     }
@@ -337,32 +339,33 @@ impl Process {
     // ---- connections
 
     /// Replies to a hello, and starts a link if the peer requested one and is accepted.
-    fn answer(&mut self, net: &mut Net, end: End, hello: &Hello) {
+    fn handle_hello(&mut self, net: &mut Net, end: Endpoint, hello: &Hello) {
         if let Some(half) = net.connections.half_mut(end) {
-            half.life = Some(self.life);
+            half.process_id = Some(self.process_id);
         }
-        let answer = self.core.handle_hello(hello, PROTOCOL_MAX);
-        let as_me = match &answer {
-            Answer::Accepted { member, .. } if hello.intent == Intent::Link => Some(member.clone()),
-            Answer::Accepted { .. } | Answer::Refused(_) => None,
+        let reply = self.core.handle_hello(hello, PROTOCOL_MAX);
+        let accepted_as = match &reply {
+            HelloReply::Accepted { member, .. } if hello.intent == Intent::Link => Some(member.clone()),
+            HelloReply::Accepted { .. } | HelloReply::Refused(_) => None,
         };
-        net.send(end, Piece::Answer(Box::new(answer)));
-        let link = as_me.and_then(|me| self.core.handle_answered(time(net.now), &me, &hello.member, PROTOCOL_MAX));
-        self.serve(net, end, link);
+        net.send(end, Segment::Answer(Box::new(reply)));
+        let link = accepted_as
+            .and_then(|me| self.core.handle_accepted(from_micros(net.now), &me, &hello.member, PROTOCOL_MAX));
+        self.attach_link(net, end, link);
     }
 
-    fn call_over(&mut self, net: &mut Net, end: End, reached: Reached) {
-        if let Some(number) = self.calls.remove(&end) {
-            let link = self.core.handle_called(time(net.now), number, reached);
-            self.serve(net, end, link);
+    fn finish_dial(&mut self, net: &mut Net, end: Endpoint, outcome: DialResult) {
+        if let Some(number) = self.dials.remove(&end) {
+            let link = self.core.handle_dial_result(from_micros(net.now), number, outcome);
+            self.attach_link(net, end, link);
         }
     }
 
     /// Attaches a link to a connection, or closes the connection if there is none.
-    fn serve(&mut self, net: &mut Net, end: End, link: Option<Link>) {
+    fn attach_link(&mut self, net: &mut Net, end: Endpoint, link: Option<Link>) {
         match link {
             Some(link) => {
-                self.ends.insert(link.number(), end);
+                self.endpoints.insert(link.number(), end);
                 self.links.insert(end, link);
                 self.write(net, end);
             }
@@ -370,23 +373,23 @@ impl Process {
         }
     }
 
-    fn hang_up(&mut self, net: &mut Net, link: &Link) {
-        if let Some(end) = self.ends.remove(&link.number()) {
+    fn close_link(&mut self, net: &mut Net, link: &Link) {
+        if let Some(end) = self.endpoints.remove(&link.number()) {
             self.links.remove(&end);
             net.close(end, "the link was closed");
         }
     }
 
-    fn take_frame(&mut self, net: &mut Net, to: End, class: Class, payload: &Bytes) {
+    fn handle_frame(&mut self, net: &mut Net, to: Endpoint, class: Class, payload: &Bytes) {
         let Some(link) = self.links.get(&to).cloned() else { return };
-        let now = time(net.now);
-        link.heard(now);
+        let now = from_micros(net.now);
+        link.record_received(now);
         match class {
             Class::Stream | Class::Bulk => {
                 let is_running = self.core.phase() == Phase::Running;
                 let Some(shell) = self.shell.as_ref().filter(|_| is_running && !link.is_closed()) else { return };
-                if shell.take_frame(link.peer().origin(), payload) {
-                    self.work(net, Shell::start_work);
+                if shell.handle_frame(link.peer().origin(), payload) {
+                    self.run_shell(net, Shell::start_work);
                 } else {
                     self.core.handle_lost(now, &link, "a frame could not be decoded");
                 }
@@ -398,54 +401,56 @@ impl Process {
                 Ok(ControlFrame::Pong { ping, wall, correction }) => {
                     self.core.handle_pong(now, &link, ping, (wall, correction), self.machine_clock.now());
                 }
-                Ok(ControlFrame::Goodbye) => self.core.handle_goodbye(now, &link),
-                Ok(ControlFrame::GoodbyeConfirmed) => link.confirm_goodbye(),
+                Ok(ControlFrame::Leave) => self.core.handle_peer_leave(now, &link),
+                Ok(ControlFrame::LeaveAck) => link.mark_leave_acked(),
                 Err(_) => self.core.handle_lost(now, &link, "a control frame could not be decoded"),
             },
         }
     }
 
     /// Sends a link's queued frames while the window allows, and closes the connection after a confirmed goodbye.
-    fn write(&mut self, net: &mut Net, end: End) {
+    fn write(&mut self, net: &mut Net, end: Endpoint) {
         let Some(link) = self.links.get(&end) else { return };
         let mut outbox = link.outbox_mut();
         while net.has_window(end) {
             let Some((class, payload)) = outbox.pop() else { break };
-            net.send(end, Piece::Frame(class, payload));
-            link.sent(time(net.now));
+            net.send(end, Segment::Frame(class, payload));
+            link.record_sent(from_micros(net.now));
         }
         let (is_writable, is_finished) = (outbox.take_writable(), outbox.is_finished());
         drop(outbox);
         if let Some(shell) = self.shell.as_ref().filter(|_| is_writable) {
             shell.shared().wake();
         }
-        if is_finished && link.goodbye_confirmed() {
+        if is_finished && link.is_leave_acked() {
             let link = link.clone();
-            self.hang_up(net, &link);
+            self.close_link(net, &link);
         }
     }
 
     /// Counts partial segments as activity, because a segment behind a bandwidth limit arrives byte by byte.
-    fn listen_closely(&self, net: &Net) {
-        if net.is_narrow_somewhere() {
+    fn record_partial_reads(&self, net: &Net) {
+        if net.has_bandwidth_limit() {
             for (end, link) in &self.links {
-                link.heard(time(net.silent_since(*end, micros(link.last_heard()))));
+                link.record_received(from_micros(net.silent_since(*end, micros(link.last_received()))));
             }
         }
     }
 
     // ---- the presence layer
 
-    fn tell(&mut self, net: &mut Net, event: ClusterEvent) {
+    fn notify_shell(&mut self, net: &mut Net, event: ClusterEvent) {
         if let Some(shell) = &mut self.shell {
-            shell.take_event(event);
-            self.work(net, Shell::start_work);
+            shell.handle_event(event);
+            self.run_shell(net, Shell::start_work);
         }
     }
 
-    fn work(&mut self, net: &mut Net, work: fn(&mut Shell, CallLater<'_>)) {
+    fn run_shell(&mut self, net: &mut Net, work: fn(&mut Shell, Scheduler<'_>)) {
         if let Some(shell) = &mut self.shell {
-            work(shell, &mut |after, timer| net.call_at(net.now + micros(after), self.node, self.life, timer));
+            work(shell, &mut |after, timer| {
+                net.schedule_timer(net.now + micros(after), self.node, self.process_id, timer)
+            });
         }
     }
 
@@ -453,18 +458,18 @@ impl Process {
     fn pump(&mut self, net: &mut Net) -> bool {
         let Some(pumped) = self.shell.as_ref().and_then(Shell::pump) else { return false };
         for link in pumped.filled {
-            if let Some(end) = self.ends.get(&link.number()) {
+            if let Some(end) = self.endpoints.get(&link.number()) {
                 self.write(net, *end);
             }
         }
-        for link in pumped.overwhelmed {
-            self.core.handle_lost(time(net.now), &link, "the peer is not reading");
+        for link in pumped.overloaded {
+            self.core.handle_lost(from_micros(net.now), &link, "the peer is not reading");
         }
         if pumped.assumes_clock {
-            self.core.assume_clock();
+            self.core.trust_clock();
         }
         for (origin, reason) in pumped.gone {
-            self.core.declare_gone(time(net.now), origin, reason);
+            self.core.declare_gone(from_micros(net.now), origin, reason);
         }
         true
     }
@@ -474,32 +479,32 @@ impl Process {
     /// Starts a graceful leave. Returns `false` if the process is already leaving or has not started.
     pub(crate) fn leave(&mut self, net: &mut Net) -> bool {
         let Some(shell) = self.shell.as_ref().filter(|_| self.leaving.is_none()) else { return false };
-        shell.shared().write(|state, _| state.finish_calls());
-        self.leaving = Some(Leaving::Finishing { since: net.now });
-        self.call_at(net, net.now, Timer::Leave);
+        shell.shared().write(|state, _| state.drain_calls());
+        self.leaving = Some(LeavePhase::Finishing { since: net.now });
+        self.schedule_at(net, net.now, Timer::Leave);
         true
     }
 
-    fn go_on_leaving(&mut self, net: &mut Net) {
-        if let (Some(Leaving::Finishing { since }), Some(shell)) = (&self.leaving, &self.shell) {
-            if net.now < since + micros(FINISH_DEADLINE) && !shell.shared().write(|state, _| state.finish_calls()) {
-                return self.call_after(net, FLUSH_INTERVAL, Timer::Leave);
+    fn continue_leave(&mut self, net: &mut Net) {
+        if let (Some(LeavePhase::Finishing { since }), Some(shell)) = (&self.leaving, &self.shell) {
+            if net.now < since + micros(FINISH_DEADLINE) && !shell.shared().write(|state, _| state.drain_calls()) {
+                return self.schedule_after(net, FLUSH_INTERVAL, Timer::Leave);
             }
             shell.shared().write(|state, _| state.close());
-            self.leaving = Some(Leaving::Flushing { until: since + micros(LEAVE_DEADLINE / 2) });
+            self.leaving = Some(LeavePhase::Flushing { until: since + micros(LEAVE_DEADLINE / 2) });
         }
-        let (Some(Leaving::Flushing { until }), Some(shell)) = (&self.leaving, &self.shell) else { return };
+        let (Some(LeavePhase::Flushing { until }), Some(shell)) = (&self.leaving, &self.shell) else { return };
         if net.now < *until && !shell.shared().read(|state, _| state.is_flushed()) {
-            self.call_after(net, FLUSH_INTERVAL, Timer::Leave);
+            self.schedule_after(net, FLUSH_INTERVAL, Timer::Leave);
         } else {
-            self.core.leave(time(net.now), LEAVE_DEADLINE / 2);
-            self.leaving = Some(Leaving::Parting);
+            self.core.leave(from_micros(net.now), LEAVE_DEADLINE / 2);
+            self.leaving = Some(LeavePhase::Announcing);
         }
     }
 }
 
 /// Converts microseconds to the core's time.
-fn time(micros: u64) -> Duration {
+fn from_micros(micros: u64) -> Duration {
     Duration::from_micros(micros)
 }
 

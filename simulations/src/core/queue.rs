@@ -16,20 +16,20 @@ const SLOTS: u64 = 2_048;
 
 /// Pending events. Times are in microseconds since the world started.
 #[derive(Debug)]
-pub(crate) struct Queue<T> {
+pub(crate) struct EventQueue<T> {
     near: BinaryHeap<Entry<T>>,
-    present_slot: u64,
+    current_slot: u64,
     slots: Vec<Vec<Entry<T>>>,
     /// How many entries are in slots.
     waiting: usize,
     far: BinaryHeap<Entry<T>>,
-    planned: u64,
+    last_seq: u64,
 }
 
 #[derive(Debug)]
 struct Entry<T> {
     at: u64,
-    number: u64,
+    seq: u64,
     event: T,
 }
 
@@ -39,25 +39,25 @@ impl<T> Entry<T> {
     }
 }
 
-impl<T> Queue<T> {
+impl<T> EventQueue<T> {
     pub(crate) fn new() -> Self {
         Self {
             near: BinaryHeap::new(),
-            present_slot: 0,
+            current_slot: 0,
             slots: (0..SLOTS).map(|_| Vec::new()).collect(),
             waiting: 0,
             far: BinaryHeap::new(),
-            planned: 0,
+            last_seq: 0,
         }
     }
 
-    pub(crate) fn plan(&mut self, at: u64, event: T) {
-        self.planned += 1;
-        let entry = Entry { at, number: self.planned, event };
+    pub(crate) fn schedule(&mut self, at: u64, event: T) {
+        self.last_seq += 1;
+        let entry = Entry { at, seq: self.last_seq, event };
         let slot = entry.slot();
-        if slot <= self.present_slot {
+        if slot <= self.current_slot {
             self.near.push(entry);
-        } else if slot < self.present_slot + SLOTS {
+        } else if slot < self.current_slot + SLOTS {
             self.slots[(slot % SLOTS) as usize].push(entry);
             self.waiting += 1;
         } else {
@@ -68,10 +68,10 @@ impl<T> Queue<T> {
     /// When the next event happens.
     pub(crate) fn next_at(&mut self) -> Option<u64> {
         while self.near.is_empty() {
-            self.present_slot = match self.far.peek() {
+            self.current_slot = match self.far.peek() {
                 Some(first) if self.waiting == 0 => first.slot(),
                 None if self.waiting == 0 => return None,
-                Some(_) | None => self.present_slot + 1,
+                Some(_) | None => self.current_slot + 1,
             };
             self.open_slot();
         }
@@ -84,10 +84,10 @@ impl<T> Queue<T> {
     }
 
     fn open_slot(&mut self) {
-        let slot = &mut self.slots[(self.present_slot % SLOTS) as usize];
+        let slot = &mut self.slots[(self.current_slot % SLOTS) as usize];
         self.waiting -= slot.len();
         self.near.extend(slot.drain(..));
-        while self.far.peek().is_some_and(|first| first.slot() <= self.present_slot) {
+        while self.far.peek().is_some_and(|first| first.slot() <= self.current_slot) {
             self.near.extend(self.far.pop());
         }
     }
@@ -96,7 +96,7 @@ impl<T> Queue<T> {
 impl<T> Ord for Entry<T> {
     /// The heap gives its greatest entry first, so earlier is greater.
     fn cmp(&self, other: &Self) -> Ordering {
-        (other.at, other.number).cmp(&(self.at, self.number))
+        (other.at, other.seq).cmp(&(self.at, self.seq))
     }
 }
 
@@ -108,7 +108,7 @@ impl<T> PartialOrd for Entry<T> {
 
 impl<T> PartialEq for Entry<T> {
     fn eq(&self, other: &Self) -> bool {
-        self.number == other.number
+        self.seq == other.seq
     }
 }
 
@@ -123,9 +123,9 @@ mod tests {
 
     #[test]
     fn simultaneous_events_pop_in_insertion_order() {
-        let mut queue = Queue::new();
+        let mut queue = EventQueue::new();
         for (at, event) in [(5, 'c'), (1, 'a'), (5, 'd'), (1, 'b'), (9, 'e')] {
-            queue.plan(at, event);
+            queue.schedule(at, event);
         }
         assert_eq!(queue.next_at(), Some(1));
         let order: String = std::iter::from_fn(|| queue.pop()).collect();
@@ -134,14 +134,14 @@ mod tests {
 
     #[test]
     fn near_and_far_events_pop_in_time_order() {
-        let mut queue = Queue::new();
+        let mut queue = EventQueue::new();
         let mut rng = SmallRng::seed_from_u64(1);
         let (mut now, mut open) = (0, 0);
-        for planned in 0..10_000 {
+        for round in 0..10_000 {
             for longest in [100, 50_000, 5_000_000, 60_000_000] {
-                if planned % 2 == 0 {
+                if round % 2 == 0 {
                     let at = now + rng.random_range(0..longest);
-                    queue.plan(at, at);
+                    queue.schedule(at, at);
                     open += 1;
                 }
             }

@@ -10,14 +10,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount::{ClusterPresence, Limits, Member};
 use headcount_cluster::{Class, ClusterEvent, GoneReason, Link, Origin, WallClock};
-use headcount_presence::actor::{CONFIRMATION_DELAY, TIME_INTERVAL};
+use headcount_presence::actor::{CONFIRMATION_DELAY, TICK_INTERVAL};
 use headcount_presence::core::{State, StateEvent};
 use headcount_presence::handle::Shared;
 
 use super::event::Timer;
 
 /// The time that a slice of work takes.
-const SLICE: Duration = Duration::from_micros(200);
+const SLICE_DURATION: Duration = Duration::from_micros(200);
 
 /// A presence state and the bookkeeping needed to drive it.
 #[derive(Debug)]
@@ -26,17 +26,17 @@ pub(super) struct Shell {
     links: BTreeMap<Origin, Link>,
     is_working: bool,
     /// Whether a deadline timer is pending. It runs only while there are deadlines.
-    watches_time: bool,
-    is_releasing: bool,
+    has_deadline_timer: bool,
+    has_ack_timer: bool,
 }
 
 /// The result of polling the state.
 #[derive(Debug, Default)]
-pub(super) struct Pumped {
+pub(super) struct PumpOutput {
     /// Links on which something may have to be sent.
     pub(super) filled: Vec<Link>,
     /// Links whose peers do not read.
-    pub(super) overwhelmed: Vec<Link>,
+    pub(super) overloaded: Vec<Link>,
     /// Origins that the cluster should declare Gone.
     pub(super) gone: Vec<(Origin, GoneReason)>,
     /// Whether the node has begun to act on its own clock, without a peer to compare with.
@@ -44,14 +44,14 @@ pub(super) struct Pumped {
 }
 
 /// Schedules a timer after a delay.
-pub(super) type CallLater<'a> = &'a mut dyn FnMut(Duration, Timer);
+pub(super) type Scheduler<'a> = &'a mut dyn FnMut(Duration, Timer);
 
 impl Shell {
     pub(super) fn new(me: &Member, limits: Limits, clock: Arc<dyn WallClock>, seed: u64) -> Self {
         let mut state = State::clustered(me, limits, clock.now(), seed);
         state.await_clock_check();
-        let presence = ClusterPresence::new(&Shared::attended(state, clock));
-        Self { presence, links: BTreeMap::new(), is_working: false, watches_time: false, is_releasing: false }
+        let presence = ClusterPresence::new(&Shared::with_actor(state, clock));
+        Self { presence, links: BTreeMap::new(), is_working: false, has_deadline_timer: false, has_ack_timer: false }
     }
 
     pub(super) fn presence(&self) -> &ClusterPresence {
@@ -63,7 +63,7 @@ impl Shell {
     }
 
     /// Passes a cluster event to the state.
-    pub(super) fn take_event(&mut self, event: ClusterEvent) {
+    pub(super) fn handle_event(&mut self, event: ClusterEvent) {
         self.shared().write(|state, now| state.handle_cluster(&event, now));
         match event {
             ClusterEvent::LinkUp { peer, link } => {
@@ -79,90 +79,92 @@ impl Shell {
     }
 
     /// Passes a frame to the state. Returns `false` if it is invalid.
-    pub(super) fn take_frame(&self, from: Origin, payload: &Bytes) -> bool {
+    pub(super) fn handle_frame(&self, from: Origin, payload: &Bytes) -> bool {
         let shared = self.shared();
-        let mut handled = shared.write(|state, now| state.handle_frame(from, payload, now).map(|()| state.has_rest()));
+        let mut handled =
+            shared.write(|state, now| state.handle_frame(from, payload, now).map(|()| state.has_backlog()));
         while let Ok(true) = handled {
-            handled = shared.write(State::handle_rest);
+            handled = shared.write(State::handle_backlog);
         }
         shared.wake();
         handled.is_ok()
     }
 
     /// Schedules the timers for deadlines and delayed acknowledgements, if they are needed.
-    pub(super) fn watch_time(&mut self, call_later: CallLater<'_>) {
-        if !self.watches_time && self.shared().read(|state, _| state.needs_time()) {
-            self.watches_time = true;
-            call_later(TIME_INTERVAL, Timer::Deadlines);
+    pub(super) fn schedule_timers(&mut self, schedule: Scheduler<'_>) {
+        if !self.has_deadline_timer && self.shared().read(|state, _| state.needs_time()) {
+            self.has_deadline_timer = true;
+            schedule(TICK_INTERVAL, Timer::Deadlines);
         }
-        if !self.is_releasing && self.shared().read(|state, _| state.holds_confirmations()) {
-            self.is_releasing = true;
-            call_later(CONFIRMATION_DELAY, Timer::Confirmations);
+        if !self.has_ack_timer && self.shared().read(|state, _| state.has_delayed_acks()) {
+            self.has_ack_timer = true;
+            schedule(CONFIRMATION_DELAY, Timer::Acks);
         }
     }
 
-    /// Handles [`Timer::Confirmations`].
-    pub(super) fn release_confirmations(&mut self, _: CallLater<'_>) {
-        self.is_releasing = false;
-        self.shared().on_topics(State::release_confirmations);
+    /// Handles [`Timer::Acks`].
+    pub(super) fn flush_acks(&mut self, _: Scheduler<'_>) {
+        self.has_ack_timer = false;
+        self.shared().write_topics(State::flush_acks);
     }
 
     /// Handles [`Timer::Deadlines`].
-    pub(super) fn look_at_deadlines(&mut self, call_later: CallLater<'_>) {
-        self.watches_time = false;
-        self.start_work(call_later);
+    pub(super) fn check_deadlines(&mut self, schedule: Scheduler<'_>) {
+        self.has_deadline_timer = false;
+        self.start_work(schedule);
     }
 
     /// Starts any due work, unless work in progress will reach it.
-    pub(super) fn start_work(&mut self, call_later: CallLater<'_>) {
+    pub(super) fn start_work(&mut self, schedule: Scheduler<'_>) {
         if !self.is_working {
-            self.go_on_working(call_later);
+            self.continue_work(schedule);
         }
     }
 
     /// Runs the next slice of work. Handles [`Timer::Work`].
-    pub(super) fn go_on_working(&mut self, call_later: CallLater<'_>) {
-        let (is_working, _litter) = self.shared().write(|state, now| (state.work(now), state.take_litter()));
+    pub(super) fn continue_work(&mut self, schedule: Scheduler<'_>) {
+        let (is_working, _deferred_drop) =
+            self.shared().write(|state, now| (state.work(now), state.take_deferred_drop()));
         let was_working = std::mem::replace(&mut self.is_working, is_working);
         if is_working {
-            call_later(SLICE, Timer::Work);
+            schedule(SLICE_DURATION, Timer::Work);
         } else if was_working {
             self.shared().wake();
         }
     }
 
     /// Queues pending frames on the links with room. Returns `None` unless the state has signalled work.
-    pub(super) fn pump(&self) -> Option<Pumped> {
+    pub(super) fn pump(&self) -> Option<PumpOutput> {
         let shared = self.shared();
         if !shared.take_wake() {
             return None;
         }
-        let mut pumped = Pumped::default();
+        let mut output = PumpOutput::default();
         shared.write(|state, _| {
-            for origin in state.owed() {
+            for origin in state.peers_with_output() {
                 let Some(link) = self.links.get(&origin) else { continue };
                 fill(link, Class::Stream, || state.poll_stream(origin).or_else(|| state.poll_part(origin)));
                 fill(link, Class::Bulk, || state.poll_bulk(origin));
-                pumped.filled.push(link.clone());
-                if state.is_overwhelmed(origin) {
-                    pumped.overwhelmed.push(link.clone());
+                output.filled.push(link.clone());
+                if state.is_peer_overflowing(origin) {
+                    output.overloaded.push(link.clone());
                 }
             }
             while let Some(event) = state.poll_event() {
-                pumped.assumes_clock |= event == StateEvent::ClockAssumed;
+                output.assumes_clock |= event == StateEvent::ClockTrusted;
                 if let StateEvent::DeclareGone(origin, reason) = event {
-                    pumped.gone.push((origin, reason));
+                    output.gone.push((origin, reason));
                 }
             }
         });
-        shared.progressed();
-        Some(pumped)
+        shared.notify_progress();
+        Some(output)
     }
 }
 
 /// Queues frames while their class has room.
 fn fill(link: &Link, class: Class, mut next: impl FnMut() -> Option<Bytes>) {
-    while link.has_room(class) {
+    while link.has_capacity(class) {
         let Some(frame) = next() else { return };
         if let Err(refused) = link.try_send(class, frame) {
             unreachable!("the link has room, and every command limit is below the frame limit: {refused}");

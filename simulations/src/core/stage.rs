@@ -10,9 +10,9 @@ use headcount_cluster::Origin;
 
 use super::CoreWorld;
 use super::net::micros;
-use super::wire::{Width, Wire};
+use super::wire::{Bandwidth, Wire};
 use crate::plan::{Fault, FaultKind};
-use crate::stage::{Carried, Look, Stage};
+use crate::stage::{NodeProbe, Stage, Traffic};
 
 impl Stage for CoreWorld {
     fn now_ms(&self) -> u64 {
@@ -32,14 +32,14 @@ impl Stage for CoreWorld {
         // Network faults are counted when they affect traffic, not when they are injected.
         let has_occurred = match *fault {
             Fault::Start { node } => self.start(node as u32),
-            Fault::Crash { node } => self.end(node as u32),
+            Fault::Crash { node } => self.end_process(node as u32),
             Fault::PowerOff { node } => self.power_off(node as u32),
             Fault::Leave { node } => self.leave(node as u32),
             Fault::Pause { node } => self.pause(node as u32),
             Fault::Resume { node } => self.resume(node as u32),
-            Fault::SetClock { node, ahead_ms } => self.machines[node].clock.set(ahead_ms),
-            Fault::Mend { from, to } => self.net.mend(from as u32, to as u32),
-            Fault::Widen { from, to } => self.net.widen(from as u32, to as u32),
+            Fault::SetClock { node, ahead_ms } => self.machines[node].clock.set_skew_ms(ahead_ms),
+            Fault::Mend { from, to } => self.net.restore(from as u32, to as u32),
+            Fault::Widen { from, to } => self.net.remove_bandwidth_limit(from as u32, to as u32),
             Fault::Cut { from, to } => {
                 let now = self.net.now;
                 self.wire(from, to).cut_since.get_or_insert(now);
@@ -50,7 +50,7 @@ impl Stage for CoreWorld {
                 false
             }
             Fault::Repeat { from, to, percent } => {
-                self.wire(from, to).repeat_percent = percent;
+                self.wire(from, to).duplicate_percent = percent;
                 false
             }
             Fault::Delay { from, to, min_ms, max_ms } => {
@@ -68,8 +68,8 @@ impl Stage for CoreWorld {
                 false
             }
             Fault::Narrow { from, to, bytes_per_second } => {
-                let width = Width { bytes_per_second: u64::from(bytes_per_second), free_at: self.net.now };
-                self.wire(from, to).width = Some(width);
+                let bandwidth = Bandwidth { bytes_per_second: u64::from(bytes_per_second), free_at: self.net.now };
+                self.wire(from, to).bandwidth = Some(bandwidth);
                 false
             }
             Fault::BreakSnapshot { from, to } => {
@@ -78,23 +78,23 @@ impl Stage for CoreWorld {
             }
         };
         if has_occurred {
-            self.net.count(fault.kind());
+            self.net.count_fault(fault.kind());
         }
     }
 
     fn heal(&mut self) {
-        self.net.mend_all();
+        self.net.heal();
         for node in 0..self.machines.len() as u32 {
-            self.machines[node as usize].clock.set(0);
+            self.machines[node as usize].clock.set_skew_ms(0);
             self.resume(node);
         }
     }
 
-    fn look(&self, node: usize) -> Option<Look> {
+    fn look(&self, node: usize) -> Option<NodeProbe> {
         let machine = self.machines.get(node)?;
         let process = machine.process.as_ref()?;
         let presence = process.presence()?;
-        Some(Look {
+        Some(NodeProbe {
             me: process.me().clone(),
             members: process.members().map(|(member, state)| (member.clone(), state)).collect(),
             linked: process.linked(),
@@ -117,7 +117,7 @@ impl Stage for CoreWorld {
         // The jobs' clock stops when a job is woken, so it can lag if a process ended with a woken job. Catch up, or
         // the new job's timers would all fire at once.
         let now = self.net.now / 1000;
-        while self.jobs.run_clock(now) < now {
+        while self.jobs.advance_clock(now) < now {
             self.poll_woken();
         }
         self.jobs.start(node as u32, job);
@@ -126,11 +126,11 @@ impl Stage for CoreWorld {
     }
 
     fn occurred(&self) -> BTreeMap<FaultKind, u64> {
-        self.net.occurred.clone()
+        self.net.fault_counts.clone()
     }
 
-    fn carried(&self) -> Carried {
-        self.net.carried
+    fn carried(&self) -> Traffic {
+        self.net.traffic
     }
 
     fn trace_hash(&self) -> u64 {

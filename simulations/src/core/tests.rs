@@ -1,4 +1,4 @@
-mod half_broken;
+mod blocked_protocols;
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -10,7 +10,7 @@ use super::CoreWorld;
 use crate::plan::{Fault, FaultKind, Settings};
 use crate::play::play;
 use crate::scenarios::{self, Scenario};
-use crate::stage::{Look, Stage};
+use crate::stage::{NodeProbe, Stage};
 
 fn world(nodes: usize) -> CoreWorld {
     settled(CoreWorld::new(7, nodes, &Settings::default()))
@@ -32,27 +32,27 @@ impl CoreWorld {
         self.now_ms() - began
     }
 
-    fn pass(&mut self, ms: u64) {
+    fn run_for(&mut self, ms: u64) {
         self.advance_to(self.now_ms() + ms);
     }
 
-    fn running(&self) -> Vec<Look> {
+    fn running(&self) -> Vec<NodeProbe> {
         (0..self.machines.len()).filter_map(|node| self.look(node)).collect()
     }
 
     /// Whether the running nodes list exactly each other, all Up, are linked and ready, and hold the same entries.
     fn is_settled(&self) -> bool {
-        let looks = self.running();
-        let digest = |look: &Look| look.presence.shared().read(|state, _| state.digest());
-        !looks.is_empty()
-            && looks.iter().all(|look| {
-                let others = || looks.iter().filter(|other| other.me != look.me);
-                look.ready
-                    && look.members.iter().all(|(_, state)| *state == MemberState::Up)
-                    && look.linked.len() == looks.len() - 1
-                    && look.members.len() == looks.len() - 1
-                    && others().all(|other| look.linked.contains(&other.me))
-                    && digest(look) == digest(&looks[0])
+        let nodes = self.running();
+        let digest = |status: &NodeProbe| status.presence.shared().read(|state, _| state.digest());
+        !nodes.is_empty()
+            && nodes.iter().all(|status| {
+                let others = || nodes.iter().filter(|other| other.me != status.me);
+                status.ready
+                    && status.members.iter().all(|(_, state)| *state == MemberState::Up)
+                    && status.linked.len() == nodes.len() - 1
+                    && status.members.len() == nodes.len() - 1
+                    && others().all(|other| status.linked.contains(&other.me))
+                    && digest(status) == digest(&nodes[0])
             })
     }
 
@@ -62,8 +62,8 @@ impl CoreWorld {
 
     fn state_of(&self, node: usize, other: usize) -> Option<MemberState> {
         let name = format!("n{other}");
-        let look = self.look(node)?;
-        look.members.iter().find(|(member, _)| member.node.as_str() == name).map(|(_, state)| *state)
+        let status = self.look(node)?;
+        status.members.iter().find(|(member, _)| member.node.as_str() == name).map(|(_, state)| *state)
     }
 
     fn start_job<T: 'static>(
@@ -71,31 +71,31 @@ impl CoreWorld {
         node: usize,
         commands: impl AsyncFnOnce(ClusterPresence) -> T + 'static,
     ) -> Rc<RefCell<Option<T>>> {
-        let answer = Rc::new(RefCell::new(None));
-        let place = Rc::clone(&answer);
+        let result = Rc::new(RefCell::new(None));
+        let slot = Rc::clone(&result);
         let presence = self.look(node).unwrap().presence;
-        let taken = self.run(
+        let accepted = self.run(
             node,
             Box::pin(async move {
-                let answer = commands(presence).await;
-                *place.borrow_mut() = Some(answer);
+                let result = commands(presence).await;
+                *slot.borrow_mut() = Some(result);
             }),
         );
-        assert!(taken);
-        answer
+        assert!(accepted);
+        result
     }
 
     fn on<T: 'static>(&mut self, node: usize, commands: impl AsyncFnOnce(ClusterPresence) -> T + 'static) -> T {
-        let answer = self.start_job(node, commands);
-        self.until("the commands complete", 20_000, |_| answer.borrow().is_some());
-        answer.take().unwrap()
+        let result = self.start_job(node, commands);
+        self.until("the commands complete", 20_000, |_| result.borrow().is_some());
+        result.take().unwrap()
     }
 
     fn sadd(&mut self, node: usize, key: &'static str, member: &'static str) {
         self.on(node, async move |presence| presence.sadd(key, member).await.unwrap());
     }
 
-    fn members_of(&mut self, node: usize, key: &'static str) -> usize {
+    fn scard(&mut self, node: usize, key: &'static str) -> usize {
         self.on(node, async move |presence| presence.scard(key).await.unwrap())
     }
 
@@ -104,7 +104,7 @@ impl CoreWorld {
         self.inject(&fault(b, a));
     }
 
-    fn split(&mut self, one: &[usize], other: &[usize], fault: impl Fn(usize, usize) -> Fault) {
+    fn partition(&mut self, one: &[usize], other: &[usize], fault: impl Fn(usize, usize) -> Fault) {
         for a in one {
             for b in other {
                 self.both_ways(*a, *b, &fault);
@@ -112,7 +112,7 @@ impl CoreWorld {
         }
     }
 
-    fn occurred_of(&self, kind: FaultKind) -> u64 {
+    fn fault_count(&self, kind: FaultKind) -> u64 {
         self.occurred().get(&kind).copied().unwrap_or_default()
     }
 }
@@ -121,7 +121,7 @@ fn cut(from: usize, to: usize) -> Fault {
     Fault::Cut { from, to }
 }
 
-fn mend(from: usize, to: usize) -> Fault {
+fn restore(from: usize, to: usize) -> Fault {
     Fault::Mend { from, to }
 }
 
@@ -132,7 +132,7 @@ fn five_nodes_form_a_cluster_and_replicate_a_write() {
     assert!(took < 5_000, "{took} ms");
     world.sadd(4, "lobby", "alice");
     world.until("all nodes have alice", 100, |world| {
-        world.running().iter().all(|look| look.presence.shared().read(|state, _| state.stats().rows) == 1)
+        world.running().iter().all(|status| status.presence.shared().read(|state, _| state.stats().rows) == 1)
     });
 }
 
@@ -140,14 +140,14 @@ fn five_nodes_form_a_cluster_and_replicate_a_write() {
 fn a_crashed_node_is_down_within_seconds_and_gone_after_the_grace_period() {
     for seed in 0..10 {
         let mut world = settled(CoreWorld::new(seed, 5, &Settings { grace_ms: 10_000, ..Settings::default() }));
-        world.pass(5_000);
+        world.run_for(5_000);
         world.on(0, async |presence| presence.owned().sadd("lobby", "alice").await.unwrap());
         world.inject(&Fault::Crash { node: 0 });
         let down = world.until("it is Down for all", 10_000, |world| {
             (1..5).all(|node| world.state_of(node, 0) == Some(MemberState::Down))
         });
         assert!((1_500..4_500).contains(&down), "{down} ms");
-        assert_eq!(world.members_of(1, "lobby"), 0);
+        assert_eq!(world.scard(1, "lobby"), 0);
         let gone =
             world.until("it is Gone for all", 15_000, |world| (1..5).all(|node| world.state_of(node, 0).is_none()));
         assert!((9_000..11_000).contains(&gone), "{gone} ms");
@@ -163,27 +163,27 @@ fn all_peers_learn_of_a_graceful_leave_immediately() {
     });
     assert!(took <= 200, "{took} ms");
     assert!(world.look(2).is_none());
-    assert_eq!(world.occurred_of(FaultKind::Leave), 1);
+    assert_eq!(world.fault_count(FaultKind::Leave), 1);
 }
 
 #[test]
 fn both_sides_of_a_partition_accept_writes_and_converge_after_it_heals() {
     let mut world = world(5);
-    world.split(&[0, 1], &[2, 3, 4], cut);
+    world.partition(&[0, 1], &[2, 3, 4], cut);
     world.until("each side considers the other Down", 10_000, |world| {
         world.state_of(0, 3) == Some(MemberState::Down) && world.state_of(3, 0) == Some(MemberState::Down)
     });
-    world.pass(5_000);
+    world.run_for(5_000);
     assert!(world.look(0).unwrap().linked.len() == 1);
     world.sadd(0, "lobby", "alice");
     world.sadd(4, "lobby", "bob");
-    world.pass(1_000);
-    assert_eq!(world.members_of(3, "lobby"), 1);
-    world.split(&[0, 1], &[2, 3, 4], mend);
+    world.run_for(1_000);
+    assert_eq!(world.scard(3, "lobby"), 1);
+    world.partition(&[0, 1], &[2, 3, 4], restore);
     let took = world.settle();
     assert!(took < 10_000, "{took} ms");
-    assert_eq!(world.members_of(3, "lobby"), 2);
-    assert!(world.occurred_of(FaultKind::Cut) > 10 && world.occurred_of(FaultKind::Mend) == 12);
+    assert_eq!(world.scard(3, "lobby"), 2);
+    assert!(world.fault_count(FaultKind::Cut) > 10 && world.fault_count(FaultKind::Mend) == 12);
 }
 
 #[test]
@@ -195,7 +195,7 @@ fn a_link_cut_in_one_direction_times_out_and_reconnects() {
     world.until("the write arrives through the third node", 3_000, |world| {
         world.look(1).unwrap().presence.shared().read(|state, _| state.stats().rows) == 1
     });
-    world.inject(&mend(0, 1));
+    world.inject(&restore(0, 1));
     world.settle();
 }
 
@@ -206,17 +206,17 @@ fn a_paused_process_catches_up_and_reincarnates_if_it_was_declared_gone() {
     world.inject(&Fault::Pause { node: 0 });
     assert!(world.look(0).unwrap().paused);
     world.sadd(1, "lobby", "alice");
-    world.pass(1_000);
+    world.run_for(1_000);
     world.inject(&Fault::Resume { node: 0 });
-    assert_eq!(world.members_of(0, "lobby"), 1);
-    world.pass(1_000);
+    assert_eq!(world.scard(0, "lobby"), 1);
+    world.run_for(1_000);
     world.inject(&Fault::Pause { node: 0 });
     world.until("its peers consider it Gone", 12_000, |world| world.state_of(1, 0).is_none());
     world.inject(&Fault::Resume { node: 0 });
     world.settle();
     let after = world.look(0).unwrap().me;
     assert!(after.incarnation > before.incarnation);
-    assert_eq!((world.occurred_of(FaultKind::Pause), world.occurred_of(FaultKind::Resume)), (2, 2));
+    assert_eq!((world.fault_count(FaultKind::Pause), world.fault_count(FaultKind::Resume)), (2, 2));
 }
 
 #[test]
@@ -227,13 +227,13 @@ fn a_restarted_process_replaces_its_predecessor_and_catches_up() {
     world.inject(&Fault::PowerOff { node: 0 });
     world.inject(&Fault::PowerOff { node: 0 });
     assert!(world.look(0).is_none());
-    world.pass(500);
+    world.run_for(500);
     world.inject(&Fault::Start { node: 0 });
     world.settle();
     assert!(world.look(0).unwrap().me.incarnation > before.incarnation);
-    assert_eq!(world.members_of(0, "lobby"), 1);
-    assert_eq!(world.occurred_of(FaultKind::PowerOff), 1);
-    assert_eq!(world.occurred_of(FaultKind::Start), 1);
+    assert_eq!(world.scard(0, "lobby"), 1);
+    assert_eq!(world.fault_count(FaultKind::PowerOff), 1);
+    assert_eq!(world.fault_count(FaultKind::Start), 1);
 }
 
 #[test]
@@ -245,7 +245,7 @@ fn incarnations_increase_even_if_the_clock_is_set_back_across_a_restart() {
     world.inject(&Fault::Start { node: 1 });
     world.settle();
     assert!(world.look(1).unwrap().me.incarnation > before.incarnation);
-    assert_eq!(world.occurred_of(FaultKind::SetClock), 1);
+    assert_eq!(world.fault_count(FaultKind::SetClock), 1);
 }
 
 #[test]
@@ -254,10 +254,10 @@ fn a_ttl_lasts_equally_long_on_all_nodes_despite_one_skewed_clock() {
         let mut world = world(3);
         world.inject(&Fault::SetClock { node: 1, ahead_ms });
         for _ in 0..2 {
-            world.pass(1_000);
+            world.run_for(1_000);
             world.on(1, async |presence| presence.setex("lock", "mine", 15).await.unwrap());
             for (after, expected) in [(13_000, true), (3_000, false)] {
-                world.pass(after);
+                world.run_for(after);
                 for node in 0..3 {
                     let exists = world.on(node, async |presence| presence.exists("lock").await.unwrap() == 1);
                     assert_eq!(exists, expected, "on n{node}, by a clock that is {ahead_ms} ms ahead");
@@ -272,13 +272,13 @@ fn a_ttl_lasts_equally_long_on_all_nodes_despite_one_skewed_clock() {
 #[test]
 fn the_cluster_tolerates_packet_loss_and_duplication() {
     let mut world = world(3);
-    world.split(&[0], &[1, 2], |from, to| Fault::Lose { from, to, percent: 20 });
-    world.split(&[1], &[2], |from, to| Fault::Repeat { from, to, percent: 50 });
+    world.partition(&[0], &[1, 2], |from, to| Fault::Lose { from, to, percent: 20 });
+    world.partition(&[1], &[2], |from, to| Fault::Repeat { from, to, percent: 50 });
     world.sadd(0, "lobby", "alice");
-    world.pass(60_000);
+    world.run_for(60_000);
     assert!(world.is_settled(), "{world:?}");
-    assert!(world.occurred_of(FaultKind::Lose) > 100);
-    assert!(world.occurred_of(FaultKind::Repeat) > 100);
+    assert!(world.fault_count(FaultKind::Lose) > 100);
+    assert!(world.fault_count(FaultKind::Repeat) > 100);
 }
 
 #[test]
@@ -286,11 +286,11 @@ fn clogged_data_arrives_when_the_clog_ends() {
     let mut world = world(2);
     world.inject(&Fault::Clog { from: 0, to: 1, ms: 1_500 });
     world.sadd(0, "lobby", "alice");
-    world.pass(1_400);
-    assert_eq!(world.members_of(1, "lobby"), 0);
-    world.pass(200);
-    assert_eq!(world.members_of(1, "lobby"), 1);
-    assert!(world.occurred_of(FaultKind::Clog) > 1);
+    world.run_for(1_400);
+    assert_eq!(world.scard(1, "lobby"), 0);
+    world.run_for(200);
+    assert_eq!(world.scard(1, "lobby"), 1);
+    assert!(world.fault_count(FaultKind::Clog) > 1);
     assert!(world.is_settled());
 }
 
@@ -300,12 +300,12 @@ fn variable_latency_keeps_streams_in_order() {
     world.both_ways(0, 1, |from, to| Fault::Delay { from, to, min_ms: 10, max_ms: 400 });
     for member in ["a", "b", "c", "d"] {
         world.sadd(0, "lobby", member);
-        world.pass(1);
+        world.run_for(1);
     }
-    world.pass(20_000);
+    world.run_for(20_000);
     assert!(world.is_settled());
-    assert_eq!(world.members_of(1, "lobby"), 4);
-    assert!(world.occurred_of(FaultKind::Delay) > 100);
+    assert_eq!(world.scard(1, "lobby"), 4);
+    assert!(world.fault_count(FaultKind::Delay) > 100);
 }
 
 #[test]
@@ -317,14 +317,14 @@ fn a_bandwidth_limit_builds_a_backlog_that_drains_once_it_is_removed() {
             presence.set(&format!("k{n}"), &vec![b'x'; 1_000]).await.unwrap();
         }
     });
-    world.pass(10_000);
-    let lacking = world.on(0, async |presence| presence.shared().read(|state, _| state.stats().unconfirmed_ops));
-    assert!(lacking > 1_000, "{lacking}");
+    world.run_for(10_000);
+    let unacknowledged = world.on(0, async |presence| presence.shared().read(|state, _| state.stats().unconfirmed_ops));
+    assert!(unacknowledged > 1_000, "{unacknowledged}");
     assert_eq!(world.look(0).unwrap().linked.len(), 1, "the link stays up while bytes arrive");
     world.inject(&Fault::Widen { from: 0, to: 1 });
     world.settle();
-    assert!(world.occurred_of(FaultKind::Narrow) > 1);
-    assert_eq!(world.occurred_of(FaultKind::Widen), 1);
+    assert!(world.fault_count(FaultKind::Narrow) > 1);
+    assert_eq!(world.fault_count(FaultKind::Widen), 1);
 }
 
 #[test]
@@ -334,13 +334,13 @@ fn throttled_data_arrives_soon_after_the_bandwidth_limit_is_removed() {
         world.inject(&Fault::Narrow { from: 0, to: 1, bytes_per_second: 200 });
         world.on(0, async |presence| presence.set("k", &vec![b'x'; 50_000]).await.unwrap());
         world.sadd(0, "lobby", "alice");
-        world.pass(3_000);
-        assert_eq!(world.members_of(1, "lobby"), 0);
+        world.run_for(3_000);
+        assert_eq!(world.scard(1, "lobby"), 0);
         ends(&mut world);
         world.until("it arrives in order", 100, |world| {
             world.look(1).unwrap().presence.shared().read(|state, _| state.stats().rows) == 2
         });
-        world.pass(10_000);
+        world.run_for(10_000);
         assert!(world.is_settled(), "{world:?}");
     }
 }
@@ -356,14 +356,14 @@ fn a_joiner_loads_a_snapshot_and_retries_if_the_transfer_breaks() {
                 presence.set(&format!("k{n}"), &vec![b'x'; 100]).await.unwrap();
             }
         });
-        world.pass(20_000);
+        world.run_for(20_000);
         if breaks {
             world.inject(&Fault::BreakSnapshot { from: 0, to: 2 });
             world.inject(&Fault::BreakSnapshot { from: 1, to: 2 });
         }
         world.inject(&Fault::Start { node: 2 });
         world.settle();
-        assert_eq!(world.occurred_of(FaultKind::BreakSnapshot) > 0, breaks);
+        assert_eq!(world.fault_count(FaultKind::BreakSnapshot) > 0, breaks);
         let loaded = world.look(2).unwrap().presence.shared().read(|state, _| state.stats().rows);
         assert_eq!(loaded, 5_000);
     }
@@ -373,15 +373,15 @@ fn a_joiner_loads_a_snapshot_and_retries_if_the_transfer_breaks() {
 fn a_blocked_pop_waits_in_virtual_time_and_gets_what_another_node_pushes() {
     let mut world = world(3);
     let popped = world.start_job(0, async |presence| presence.blpop("queue", Duration::from_secs(30)).await);
-    let in_vain = world.start_job(1, async |presence| presence.blpop("nothing", Duration::from_millis(2_500)).await);
-    world.pass(2_000);
-    assert!(popped.borrow().is_none() && in_vain.borrow().is_none());
+    let timed_out = world.start_job(1, async |presence| presence.blpop("nothing", Duration::from_millis(2_500)).await);
+    world.run_for(2_000);
+    assert!(popped.borrow().is_none() && timed_out.borrow().is_none());
     world.on(2, async |presence| presence.rpush("queue", "job").await.unwrap());
     world.until("it is popped", 200, |_| popped.borrow().is_some());
     let (key, value) = popped.take().unwrap().unwrap().unwrap();
     assert_eq!((&key[..], &value[..]), (&b"queue"[..], &b"job"[..]));
-    world.until("the other pop times out", 1_000, |_| in_vain.borrow().is_some());
-    assert_eq!(in_vain.take().unwrap().unwrap(), None);
+    world.until("the other pop times out", 1_000, |_| timed_out.borrow().is_some());
+    assert_eq!(timed_out.take().unwrap().unwrap(), None);
 }
 
 #[test]
@@ -395,7 +395,7 @@ fn jobs_pause_with_their_process_and_are_dropped_when_it_ends() {
         drop(held);
     });
     world.inject(&Fault::Pause { node: 0 });
-    world.pass(2_000);
+    world.run_for(2_000);
     assert!(slept.borrow().is_none());
     world.inject(&Fault::Resume { node: 0 });
     assert!(slept.borrow().is_some());
@@ -405,12 +405,12 @@ fn jobs_pause_with_their_process_and_are_dropped_when_it_ends() {
     assert!(!world.run(1, Box::pin(async {})));
 }
 
-fn told(scenario: &Scenario, seed: u64) -> (CoreWorld, u64) {
+fn run_scenario(scenario: &Scenario, seed: u64) -> (CoreWorld, u64) {
     let plan = scenario.plan(seed, scenario.nodes, Duration::from_secs(20));
     let mut world = CoreWorld::of(&plan);
     let history = play(&plan, &mut world);
     // Clients and their sessions end with the plan, so let the removals replicate.
-    world.pass(1_000);
+    world.run_for(1_000);
     (world, history.trace_hash)
 }
 
@@ -418,14 +418,14 @@ fn told(scenario: &Scenario, seed: u64) -> (CoreWorld, u64) {
 #[test]
 fn every_scenario_converges() {
     for scenario in scenarios::all() {
-        let (world, _) = told(scenario, 1);
+        let (world, _) = run_scenario(scenario, 1);
         assert!(world.is_settled(), "{}: {world:?}", scenario.name);
     }
 }
 
 #[test]
 fn a_scenario_is_deterministic_for_a_seed() {
-    let hash = |seed| told(&scenarios::ALL[0], seed).1;
+    let hash = |seed| run_scenario(&scenarios::ALL[0], seed).1;
     assert_eq!(hash(1), hash(1));
     assert_ne!(hash(1), hash(2));
 }
@@ -439,7 +439,7 @@ fn equal_seeds_give_equal_traces_and_different_seeds_do_not() {
         world.inject(&Fault::Lose { from: 0, to: 1, percent: 10 });
         world.on(1, async |presence| presence.incr("n").await.unwrap());
         world.inject(&Fault::Crash { node: 2 });
-        world.pass(3_000);
+        world.run_for(3_000);
         world.inject(&Fault::Start { node: 2 });
         world.settle();
         (world.trace_hash(), world.lines().to_owned())

@@ -16,7 +16,7 @@ pub(crate) struct Trace {
 
 impl Trace {
     /// Starts recording lines.
-    pub(crate) fn keep_lines(&mut self) {
+    pub(crate) fn record_lines(&mut self) {
         self.lines.get_or_insert_default();
     }
 
@@ -29,14 +29,14 @@ impl Trace {
     }
 
     /// Records a delivery. `at` is in microseconds.
-    pub(crate) fn delivered(&mut self, at: u64, from: u32, to: u32, what: &'static str, bytes: &[u8]) {
-        let place = at.rotate_left(20) ^ (u64::from(from) << 32) ^ u64::from(to);
-        self.hash = xxh3_64_with_seed(bytes, self.hash ^ place.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    pub(crate) fn record(&mut self, at: u64, from: u32, to: u32, kind: &'static str, bytes: &[u8]) {
+        let position = at.rotate_left(20) ^ (u64::from(from) << 32) ^ u64::from(to);
+        self.hash = xxh3_64_with_seed(bytes, self.hash ^ position.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         if let Some(lines) = &mut self.lines {
             // Writing to a string does not fail.
             let _ = writeln!(
                 lines,
-                "{:>13.6} n{from} > n{to} {what} {} B {:016x}",
+                "{:>13.6} n{from} > n{to} {kind} {} B {:016x}",
                 at as f64 / 1e6,
                 bytes.len(),
                 self.hash

@@ -9,13 +9,13 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
-use headcount::disk::{Folder, Step, Which};
+use headcount::disk::{DiskStorage, FileKind, StorageOp};
 use parking_lot::Mutex;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
 /// The maximum duration of an operation, in milliseconds.
-const SLOWEST_STEP_MS: u64 = 30;
+const MAX_STEP_MS: u64 = 30;
 
 /// A handle to a disk. Clones share it.
 #[derive(Clone)]
@@ -24,26 +24,26 @@ pub(super) struct Disk(Arc<Mutex<Files>>);
 struct Files {
     current: Option<File>,
     next: Option<File>,
-    replaced: Replaced,
+    replaced: Replacement,
     capacity: usize,
     rng: Xoshiro256PlusPlus,
 }
 
 /// Whether a crash can undo the last replacement.
-enum Replaced {
-    ForGood,
-    InPlaceOf(Option<File>),
+enum Replacement {
+    Durable,
+    Revertible(Option<File>),
 }
 
 #[derive(Default)]
 struct File {
     bytes: Vec<u8>,
-    synchronised: usize,
+    synced_len: usize,
 }
 
 impl Disk {
     pub(super) fn new(seed: u64) -> Self {
-        let (rng, replaced) = (Xoshiro256PlusPlus::seed_from_u64(seed), Replaced::ForGood);
+        let (rng, replaced) = (Xoshiro256PlusPlus::seed_from_u64(seed), Replacement::Durable);
         Self(Arc::new(Mutex::new(Files { current: None, next: None, replaced, capacity: usize::MAX, rng })))
     }
 
@@ -53,25 +53,25 @@ impl Disk {
 
     pub(super) fn crash(&self) {
         let Files { current, next, replaced, rng, .. } = &mut *self.0.lock();
-        if let Replaced::InPlaceOf(former) = std::mem::replace(replaced, Replaced::ForGood)
+        if let Replacement::Revertible(previous) = std::mem::replace(replaced, Replacement::Durable)
             && rng.random()
         {
-            *next = std::mem::replace(current, former);
+            *next = std::mem::replace(current, previous);
         }
         for file in current.iter_mut().chain(next) {
             let end = file.bytes.len();
-            let from = rng.random_range(file.synchronised..=end);
+            let from = rng.random_range(file.synced_len..=end);
             match rng.random_range(0..3) {
                 0 => file.bytes.truncate(from),
                 1 => file.bytes[from..rng.random_range(from..=end)].fill(0),
                 _ => {}
             }
-            file.synchronised = file.bytes.len();
+            file.synced_len = file.bytes.len();
         }
     }
 }
 
-impl Folder for Disk {
+impl DiskStorage for Disk {
     fn path(&self) -> PathBuf {
         "simulated/data".into()
     }
@@ -84,12 +84,12 @@ impl Folder for Disk {
         async { Some(self.0.lock().free_bytes() as u64) }.boxed_local()
     }
 
-    fn carry_out(&self, steps: Vec<Step>) -> LocalBoxFuture<'_, io::Result<()>> {
+    fn execute(&self, steps: Vec<StorageOp>) -> LocalBoxFuture<'_, io::Result<()>> {
         Box::pin(async move {
             for step in steps {
-                let takes = self.0.lock().rng.random_range(0..=SLOWEST_STEP_MS);
-                tokio::time::sleep(Duration::from_millis(takes)).await;
-                self.0.lock().take(step)?;
+                let delay_ms = self.0.lock().rng.random_range(0..=MAX_STEP_MS);
+                tokio::time::sleep(Duration::from_millis(delay_ms)).await;
+                self.0.lock().apply(step)?;
             }
             Ok(())
         })
@@ -97,31 +97,31 @@ impl Folder for Disk {
 }
 
 impl Files {
-    fn take(&mut self, step: Step) -> io::Result<()> {
+    fn apply(&mut self, step: StorageOp) -> io::Result<()> {
         match step {
-            Step::Append(which, length, bytes) => {
-                let room = self.free_bytes();
+            StorageOp::Append(which, length, bytes) => {
+                let free = self.free_bytes();
                 let file = self.file(which);
                 assert_eq!(file.bytes.len() as u64, length, "the append offset must equal the file's length");
-                file.bytes.extend(bytes.iter().take(room));
-                if bytes.len() > room {
+                file.bytes.extend(bytes.iter().take(free));
+                if bytes.len() > free {
                     return Err(io::ErrorKind::StorageFull.into());
                 }
             }
-            Step::Cut(length) => {
-                let file = self.file(Which::Current);
+            StorageOp::Truncate(length) => {
+                let file = self.file(FileKind::Current);
                 file.bytes.truncate(length as usize);
-                file.synchronised = file.synchronised.min(file.bytes.len());
+                file.synced_len = file.synced_len.min(file.bytes.len());
             }
-            Step::Sync(which) => {
+            StorageOp::Sync(which) => {
                 let file = self.file(which);
-                file.synchronised = file.bytes.len();
+                file.synced_len = file.bytes.len();
             }
-            Step::Replace => {
-                self.replaced = Replaced::InPlaceOf(std::mem::replace(&mut self.current, self.next.take()));
+            StorageOp::Replace => {
+                self.replaced = Replacement::Revertible(std::mem::replace(&mut self.current, self.next.take()));
             }
-            Step::SyncNames => self.replaced = Replaced::ForGood,
-            Step::Discard => self.next = None,
+            StorageOp::SyncDir => self.replaced = Replacement::Durable,
+            StorageOp::Discard => self.next = None,
         }
         Ok(())
     }
@@ -130,10 +130,10 @@ impl Files {
         self.capacity.saturating_sub(self.current.iter().chain(&self.next).map(|file| file.bytes.len()).sum())
     }
 
-    fn file(&mut self, which: Which) -> &mut File {
+    fn file(&mut self, which: FileKind) -> &mut File {
         match which {
-            Which::Current => self.current.get_or_insert_default(),
-            Which::Next => self.next.get_or_insert_default(),
+            FileKind::Current => self.current.get_or_insert_default(),
+            FileKind::Next => self.next.get_or_insert_default(),
         }
     }
 }

@@ -19,24 +19,24 @@ use std::time::Duration;
 use tokio::io::ReadBuf;
 
 use super::clock::VirtualTime;
-use super::meter::{Meter, Metered};
-use super::route::{Dice, RETRANSMISSION, Route, Tally, count};
+use super::meter::{FrameCounts, FrameMeter};
+use super::route::{FaultCounts, NetworkRng, RETRANSMISSION_TIMEOUT, Route, count_fault};
 use super::trace::{Kind, Trace};
 use crate::entropy;
 use crate::plan::FaultKind;
-use crate::stage::Carried;
+use crate::stage::Traffic;
 
 /// The bytes that may be in flight or unread in one direction of a connection. Further writes block.
-const WINDOW: usize = 256 << 10;
+const WINDOW_BYTES: usize = 256 << 10;
 
 /// The number of datagrams that a socket can buffer. Further ones are dropped.
-const SOCKET_BUFFER: usize = 256;
+const MAX_BUFFERED_DATAGRAMS: usize = 256;
 
 /// The first ephemeral port.
 const FIRST_PORT: u16 = 49_152;
 
 /// Separates the network's random numbers from the others derived from the seed.
-const PURPOSE: u64 = 0x726f_7574_6573;
+const RNG_STREAM: u64 = 0x726f_7574_6573;
 
 /// The network between the machines.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ pub(crate) struct Fabric {
 
 #[derive(Debug)]
 struct State {
-    dice: Dice,
+    rng: NetworkRng,
     machines: Vec<MachineState>,
     /// The route for each ordered pair of machines, indexed by `from * machines + to`.
     routes: Vec<Route>,
@@ -57,8 +57,8 @@ struct State {
     sockets: BTreeMap<SocketAddr, Socket>,
     datagrams_sent: u64,
     trace: Trace,
-    tally: Tally,
-    carried: Carried,
+    fault_counts: FaultCounts,
+    traffic: Traffic,
     /// Wakers to call once the lock is released.
     woken: Vec<Waker>,
 }
@@ -67,9 +67,9 @@ struct State {
 struct MachineState {
     ip: Option<IpAddr>,
     paused: bool,
-    dark: bool,
+    powered_off: bool,
     /// Tasks waiting for the machine to resume.
-    stopped: Vec<Waker>,
+    waiters: Vec<Waker>,
     ports_used: u16,
 }
 
@@ -84,9 +84,9 @@ struct Connection {
 /// One end of a connection, and the data in flight to it.
 #[derive(Debug)]
 struct Side {
-    at: SocketAddr,
+    addr: SocketAddr,
     machine: usize,
-    inbox: VecDeque<Piece>,
+    inbox: VecDeque<Segment>,
     last_arrival: Duration,
     /// Bytes sent to this end that have not been acknowledged.
     window_used: usize,
@@ -96,7 +96,7 @@ struct Side {
     /// The task at this end that is waiting for window space.
     writer: Option<Waker>,
     /// Counts the frames written at this end.
-    meter: Meter,
+    meter: FrameMeter,
     /// Whether this end has shut down writing.
     finished: bool,
     /// Whether this end is still open.
@@ -106,18 +106,18 @@ struct Side {
 }
 
 #[derive(Debug)]
-struct Piece {
+struct Segment {
     arrives: Duration,
-    what: What,
-    metered: Metered,
-    held: bool,
+    payload: SegmentPayload,
+    counts: FrameCounts,
+    blocked: bool,
 }
 
 #[derive(Debug)]
-enum What {
+enum SegmentPayload {
     /// Bytes, and how many of them were read.
     Bytes(Vec<u8>, usize),
-    End,
+    Close,
     Reset,
 }
 
@@ -136,7 +136,7 @@ struct Socket {
 
 /// A handle to one end of a connection.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct End {
+pub(crate) struct Endpoint {
     connection: u64,
     side: usize,
 }
@@ -152,13 +152,13 @@ pub(crate) enum Wait {
 
 /// The outcome of a connection attempt.
 #[derive(Debug)]
-pub(crate) enum Dialled {
+pub(crate) enum DialOutcome {
     /// The packet was lost.
     Lost,
     /// Nothing is listening. The refusal arrives at this time.
     Refused(Duration),
     /// The connection is established. The caller learns of it at this time.
-    Connected(End, Duration),
+    Connected(Endpoint, Duration),
 }
 
 impl Fabric {
@@ -170,7 +170,7 @@ impl Fabric {
         trace: Trace,
     ) -> Self {
         let state = State {
-            dice: Dice::new(entropy::derive(seed, PURPOSE)),
+            rng: NetworkRng::new(entropy::derive(seed, RNG_STREAM)),
             machines: machines.iter().map(|ip| MachineState { ip: Some(*ip), ..MachineState::default() }).collect(),
             routes: vec![Route::new(latency); machines.len() * machines.len()],
             connections: BTreeMap::new(),
@@ -179,8 +179,8 @@ impl Fabric {
             sockets: BTreeMap::new(),
             datagrams_sent: 0,
             trace,
-            tally: Tally::new(),
-            carried: Carried::default(),
+            fault_counts: FaultCounts::new(),
+            traffic: Traffic::default(),
             woken: Vec::new(),
         };
         Self { time: Arc::clone(time), state: Mutex::new(state) }
@@ -193,9 +193,9 @@ impl Fabric {
     // Operations for the world.
 
     /// Modifies the route in one direction.
-    pub(crate) fn change<T>(&self, from: usize, to: usize, change: impl FnOnce(&mut Route) -> T) -> T {
+    pub(crate) fn update_route<T>(&self, from: usize, to: usize, change: impl FnOnce(&mut Route) -> T) -> T {
         self.with(|state| {
-            let at = state.route(from, to);
+            let at = state.route_index(from, to);
             change(&mut state.routes[at])
         })
     }
@@ -204,27 +204,27 @@ impl Fabric {
     pub(crate) fn set_cut(&self, from: usize, to: usize, cut: bool) -> bool {
         let now = self.now();
         self.with(|state| {
-            let at = state.route(from, to);
+            let at = state.route_index(from, to);
             let changed = state.routes[at].set_cut(cut);
             if changed && !cut {
-                state.mended(from, to, now);
+                state.retransmit(from, to, now);
             }
             changed
         })
     }
 
     /// Removes the bandwidth limit from one direction. Returns whether there was one.
-    pub(crate) fn widen(&self, from: usize, to: usize) -> bool {
+    pub(crate) fn remove_bandwidth_limit(&self, from: usize, to: usize) -> bool {
         let now = self.now();
         self.with(|state| {
-            let at = state.route(from, to);
-            let held_streams = state.routes[at].holds_streams();
-            let changed = state.routes[at].set_width(None);
-            if held_streams && !state.routes[at].holds_streams() {
-                state.mended(from, to, now);
+            let at = state.route_index(from, to);
+            let was_blocked = state.routes[at].blocks_streams();
+            let changed = state.routes[at].set_bandwidth(None);
+            if was_blocked && !state.routes[at].blocks_streams() {
+                state.retransmit(from, to, now);
             }
             if changed {
-                state.widened(from, to, now);
+                state.release_throttled(from, to, now);
             }
             changed
         })
@@ -236,15 +236,15 @@ impl Fabric {
         self.with(|state| {
             let count = state.machines.len();
             for (from, to) in (0..count).flat_map(|from| (0..count).map(move |to| (from, to))) {
-                let at = state.route(from, to);
-                let held_streams = state.routes[at].holds_streams();
-                let was_narrow = state.routes[at].set_width(None);
+                let at = state.route_index(from, to);
+                let was_blocked = state.routes[at].blocks_streams();
+                let was_limited = state.routes[at].set_bandwidth(None);
                 state.routes[at].heal();
-                if was_narrow {
-                    state.widened(from, to, now);
+                if was_limited {
+                    state.release_throttled(from, to, now);
                 }
-                if held_streams {
-                    state.mended(from, to, now);
+                if was_blocked {
+                    state.retransmit(from, to, now);
                 }
             }
         });
@@ -255,7 +255,7 @@ impl Fabric {
         self.with(|state| {
             let machine = &mut state.machines[machine];
             if !paused {
-                state.woken.append(&mut machine.stopped);
+                state.woken.append(&mut machine.waiters);
             }
             std::mem::replace(&mut machine.paused, paused) != paused
         })
@@ -271,9 +271,9 @@ impl Fabric {
         self.with(|state| {
             let open = |(id, connection): (&u64, &Connection)| {
                 let side = connection.sides.iter().position(|side| side.machine == machine && side.open)?;
-                Some(End { connection: *id, side })
+                Some(Endpoint { connection: *id, side })
             };
-            let ends: Vec<End> = state.connections.iter().filter_map(open).collect();
+            let ends: Vec<Endpoint> = state.connections.iter().filter_map(open).collect();
             for end in ends {
                 state.close(end, now);
             }
@@ -284,27 +284,27 @@ impl Fabric {
     }
 
     /// Powers a machine off or on.
-    pub(crate) fn set_dark(&self, machine: usize, dark: bool) {
+    pub(crate) fn set_powered_off(&self, machine: usize, powered_off: bool) {
         self.with(|state| {
-            state.machines[machine].dark = dark;
+            state.machines[machine].powered_off = powered_off;
             let touched = |connection: &&mut Connection| connection.sides.iter().any(|side| side.machine == machine);
-            for connection in state.connections.values_mut().filter(touched).filter(|_| dark) {
+            for connection in state.connections.values_mut().filter(touched).filter(|_| powered_off) {
                 connection.silent = true;
                 connection.sides.iter_mut().for_each(|side| side.inbox.clear());
             }
         });
     }
 
-    pub(crate) fn tally(&self, kind: FaultKind) {
-        self.with(|state| count(&mut state.tally, kind));
+    pub(crate) fn count_fault(&self, kind: FaultKind) {
+        self.with(|state| count_fault(&mut state.fault_counts, kind));
     }
 
-    pub(crate) fn occurred(&self) -> Tally {
-        self.with(|state| state.tally.clone())
+    pub(crate) fn fault_counts(&self) -> FaultCounts {
+        self.with(|state| state.fault_counts.clone())
     }
 
-    pub(crate) fn carried(&self) -> Carried {
-        self.with(|state| state.carried)
+    pub(crate) fn traffic(&self) -> Traffic {
+        self.with(|state| state.traffic)
     }
 
     /// Reads the trace.
@@ -315,11 +315,11 @@ impl Fabric {
     // Operations for sockets.
 
     /// Waits until the machine's process is not paused.
-    pub(crate) fn poll_awake(&self, machine: usize, context: &Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_unpaused(&self, machine: usize, context: &Context<'_>) -> Poll<()> {
         self.with(|state| {
             let machine = &mut state.machines[machine];
             if machine.paused {
-                machine.stopped.push(context.waker().clone());
+                machine.waiters.push(context.waker().clone());
                 return Poll::Pending;
             }
             Poll::Ready(())
@@ -327,10 +327,10 @@ impl Fabric {
     }
 
     pub(crate) fn listen(&self, at: SocketAddr) -> io::Result<()> {
-        self.with(|state| insert_free(&mut state.listeners, at))
+        self.with(|state| insert_unused(&mut state.listeners, at))
     }
 
-    pub(crate) fn poll_accept(&self, at: SocketAddr, context: &Context<'_>) -> Poll<(End, SocketAddr)> {
+    pub(crate) fn poll_accept(&self, at: SocketAddr, context: &Context<'_>) -> Poll<(Endpoint, SocketAddr)> {
         let now = self.now();
         self.with(|state| {
             let Some(backlog) = state.listeners.get_mut(&at) else { return Poll::Pending };
@@ -338,9 +338,9 @@ impl Fabric {
                 backlog.acceptor = Some(context.waker().clone());
                 return Poll::Pending;
             };
-            let from = state.connections.get(&connection).map_or(at, |connection| connection.sides[0].at);
+            let from = state.connections.get(&connection).map_or(at, |connection| connection.sides[0].addr);
             state.trace.record(now, from, at, Kind::Accepted, &[]);
-            Poll::Ready((End { connection, side: 1 }, from))
+            Poll::Ready((Endpoint { connection, side: 1 }, from))
         })
     }
 
@@ -348,7 +348,7 @@ impl Fabric {
         let now = self.now();
         self.with(|state| {
             for connection in state.listeners.remove(&at).into_iter().flat_map(|backlog| backlog.waiting) {
-                state.close(End { connection, side: 1 }, now);
+                state.close(Endpoint { connection, side: 1 }, now);
             }
         });
     }
@@ -356,36 +356,36 @@ impl Fabric {
     /// The latency of a packet from a machine to an address.
     pub(crate) fn transit(&self, machine: usize, to: SocketAddr) -> Duration {
         let now = self.now();
-        self.with(|state| match state.machine(to.ip()) {
+        self.with(|state| match state.machine_index(to.ip()) {
             Some(target) => state.arrival(machine, target, now).saturating_sub(now),
             None => Duration::ZERO,
         })
     }
 
     /// Handles a connection request from a machine that arrives now.
-    pub(crate) fn dial(&self, machine: usize, to: SocketAddr) -> Dialled {
+    pub(crate) fn dial(&self, machine: usize, to: SocketAddr) -> DialOutcome {
         let now = self.now();
         self.with(|state| state.dial(machine, to, now))
     }
 
     /// Whether the handshake reply reaches this end. If so, records the connection in the trace.
-    pub(crate) fn hears(&self, end: End) -> bool {
+    pub(crate) fn confirm_connect(&self, end: Endpoint) -> bool {
         let now = self.now();
         self.with(|state| {
             let Some(connection) = state.connections.get(&end.connection) else { return true };
             let (side, other) = (&connection.sides[end.side], &connection.sides[1 - end.side]);
-            let at = state.route(other.machine, side.machine);
-            let heard = !state.routes[at].holds_streams() && !connection.silent;
-            if heard {
-                state.trace.record(now, side.at, other.at, Kind::Connected, &[]);
+            let at = state.route_index(other.machine, side.machine);
+            let is_reachable = !state.routes[at].blocks_streams() && !connection.silent;
+            if is_reachable {
+                state.trace.record(now, side.addr, other.addr, Kind::Connected, &[]);
             }
-            heard
+            is_reachable
         })
     }
 
     pub(crate) fn poll_read(
         &self,
-        end: End,
+        end: Endpoint,
         context: &Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Result<io::Result<()>, Wait> {
@@ -393,23 +393,23 @@ impl Fabric {
         self.with(|state| state.read(end, now, context, buffer))
     }
 
-    pub(crate) fn poll_write(&self, end: End, context: &Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    pub(crate) fn poll_write(&self, end: Endpoint, context: &Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let now = self.now();
         self.with(|state| state.write(end, now, context, bytes))
     }
 
-    pub(crate) fn finish(&self, end: End) {
+    pub(crate) fn finish(&self, end: Endpoint) {
         let now = self.now();
         self.with(|state| state.finish(end, now));
     }
 
-    pub(crate) fn close(&self, end: End) {
+    pub(crate) fn close(&self, end: Endpoint) {
         let now = self.now();
         self.with(|state| state.close(end, now));
     }
 
     pub(crate) fn bind(&self, at: SocketAddr) -> io::Result<()> {
-        self.with(|state| insert_free(&mut state.sockets, at))
+        self.with(|state| insert_unused(&mut state.sockets, at))
     }
 
     pub(crate) fn unbind(&self, at: SocketAddr) {
@@ -443,30 +443,30 @@ impl Fabric {
 }
 
 impl State {
-    fn route(&self, from: usize, to: usize) -> usize {
+    fn route_index(&self, from: usize, to: usize) -> usize {
         from * self.machines.len() + to
     }
 
-    fn machine(&self, ip: IpAddr) -> Option<usize> {
+    fn machine_index(&self, ip: IpAddr) -> Option<usize> {
         self.machines.iter().position(|machine| machine.ip == Some(ip))
     }
 
     fn arrival(&mut self, from: usize, to: usize, now: Duration) -> Duration {
-        let at = self.route(from, to);
-        self.routes[at].arrival(now, &mut self.dice)
+        let at = self.route_index(from, to);
+        self.routes[at].arrival(now, &mut self.rng)
     }
 
     /// Retransmits the data and acknowledgements that were blocked in this direction.
-    fn mended(&mut self, from: usize, to: usize, now: Duration) {
+    fn retransmit(&mut self, from: usize, to: usize, now: Duration) {
         for connection in self.connections.values_mut() {
             for index in 0..2 {
                 let [side, other] = ends(&mut connection.sides, index);
                 if (other.machine, side.machine) == (from, to) {
-                    for piece in &mut side.inbox {
-                        piece.arrives = piece.arrives.max(now + RETRANSMISSION);
-                        piece.held = false;
+                    for segment in &mut side.inbox {
+                        segment.arrives = segment.arrives.max(now + RETRANSMISSION_TIMEOUT);
+                        segment.blocked = false;
                     }
-                    side.last_arrival = side.last_arrival.max(now + RETRANSMISSION);
+                    side.last_arrival = side.last_arrival.max(now + RETRANSMISSION_TIMEOUT);
                     self.woken.extend(side.reader.take());
                     // This direction also carries the acknowledgements for the opposite one.
                     other.window_used -= std::mem::take(&mut other.unacknowledged);
@@ -477,13 +477,13 @@ impl State {
     }
 
     /// Speeds up the data that was queued behind a bandwidth limit.
-    fn widened(&mut self, from: usize, to: usize, now: Duration) {
+    fn release_throttled(&mut self, from: usize, to: usize, now: Duration) {
         let soon = self.arrival(from, to, now);
         for connection in self.connections.values_mut() {
             for index in 0..2 {
                 let [side, other] = ends(&mut connection.sides, index);
                 if (other.machine, side.machine) == (from, to) {
-                    side.inbox.iter_mut().for_each(|piece| piece.arrives = piece.arrives.min(soon));
+                    side.inbox.iter_mut().for_each(|segment| segment.arrives = segment.arrives.min(soon));
                     side.last_arrival = side.last_arrival.min(soon);
                     self.woken.extend(side.reader.take());
                 }
@@ -491,20 +491,20 @@ impl State {
         }
     }
 
-    fn dial(&mut self, from: usize, to: SocketAddr, now: Duration) -> Dialled {
-        let Some(target) = self.machine(to.ip()).filter(|target| !self.machines[*target].dark) else {
-            return Dialled::Lost;
+    fn dial(&mut self, from: usize, to: SocketAddr, now: Duration) -> DialOutcome {
+        let Some(target) = self.machine_index(to.ip()).filter(|target| !self.machines[*target].powered_off) else {
+            return DialOutcome::Lost;
         };
-        let at = self.route(from, target);
-        if self.routes[at].holds_streams() {
-            count(&mut self.tally, FaultKind::Cut);
-            return Dialled::Lost;
+        let at = self.route_index(from, target);
+        if self.routes[at].blocks_streams() {
+            count_fault(&mut self.fault_counts, FaultKind::Cut);
+            return DialOutcome::Lost;
         }
-        let answered = self.arrival(target, from, now);
-        let Some(ip) = self.machines[from].ip else { return Dialled::Lost };
+        let reply_at = self.arrival(target, from, now);
+        let Some(ip) = self.machines[from].ip else { return DialOutcome::Lost };
         let Some(backlog) = self.listeners.get_mut(&to) else {
             self.trace.record(now, SocketAddr::new(ip, 0), to, Kind::Refused, &[]);
-            return Dialled::Refused(answered);
+            return DialOutcome::Refused(reply_at);
         };
         let machine = &mut self.machines[from];
         let local = SocketAddr::new(ip, FIRST_PORT + machine.ports_used % (u16::MAX - FIRST_PORT));
@@ -515,17 +515,17 @@ impl State {
         self.woken.extend(backlog.acceptor.take());
         let sides = [Side::new(local, from), Side::new(to, target)];
         self.connections.insert(connection, Connection { sides, silent: false });
-        Dialled::Connected(End { connection, side: 0 }, answered)
+        DialOutcome::Connected(Endpoint { connection, side: 0 }, reply_at)
     }
 
     fn read(
         &mut self,
-        end: End,
+        end: Endpoint,
         now: Duration,
         context: &Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Result<io::Result<()>, Wait> {
-        let count_machines = self.machines.len();
+        let machine_count = self.machines.len();
         let Some(connection) = self.connections.get_mut(&end.connection) else { return Ok(Err(reset())) };
         let silent = connection.silent;
         let [side, other] = ends(&mut connection.sides, end.side);
@@ -535,36 +535,36 @@ impl State {
             None => {}
         }
         side.reader = Some(context.waker().clone());
-        let Some(piece) = side.inbox.front_mut() else { return Err(Wait::Wake) };
-        if piece.arrives > now {
-            return Err(Wait::Until(piece.arrives));
+        let Some(segment) = side.inbox.front_mut() else { return Err(Wait::Wake) };
+        if segment.arrives > now {
+            return Err(Wait::Until(segment.arrives));
         }
-        let there = other.machine * count_machines + side.machine;
-        let is_reset = matches!(piece.what, What::Reset);
-        if (silent || self.routes[there].holds_streams()) && !is_reset {
-            if !std::mem::replace(&mut piece.held, true) && !silent {
-                count(&mut self.tally, FaultKind::Cut);
+        let forward = other.machine * machine_count + side.machine;
+        let is_reset = matches!(segment.payload, SegmentPayload::Reset);
+        if (silent || self.routes[forward].blocks_streams()) && !is_reset {
+            if !std::mem::replace(&mut segment.blocked, true) && !silent {
+                count_fault(&mut self.fault_counts, FaultKind::Cut);
             }
             return Err(Wait::Wake);
         }
-        let What::Bytes(bytes, read) = &mut piece.what else {
+        let SegmentPayload::Bytes(bytes, read) = &mut segment.payload else {
             let kind = if is_reset { Kind::Reset } else { Kind::Closed };
             side.ended = Some(kind);
-            self.trace.record(now, other.at, side.at, kind, &[]);
+            self.trace.record(now, other.addr, side.addr, kind, &[]);
             return Ok(if is_reset { Err(reset()) } else { Ok(()) });
         };
         let count = buffer.remaining().min(bytes.len() - *read);
         let taken = &bytes[*read..*read + count];
         buffer.put_slice(taken);
-        self.trace.record(now, other.at, side.at, Kind::Segment, taken);
+        self.trace.record(now, other.addr, side.addr, Kind::Segment, taken);
         *read += count;
         if *read == bytes.len() {
-            self.carried.frames += piece.metered.frames;
-            self.carried.frame_bytes += piece.metered.frame_bytes;
+            self.traffic.frames += segment.counts.frames;
+            self.traffic.frame_bytes += segment.counts.frame_bytes;
             side.inbox.pop_front();
         }
-        let back = side.machine * count_machines + other.machine;
-        if self.routes[back].holds_streams() {
+        let back = side.machine * machine_count + other.machine;
+        if self.routes[back].blocks_streams() {
             side.unacknowledged += count;
         } else {
             side.window_used -= count;
@@ -573,7 +573,7 @@ impl State {
         Ok(Ok(()))
     }
 
-    fn write(&mut self, end: End, now: Duration, context: &Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn write(&mut self, end: Endpoint, now: Duration, context: &Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let count = self.machines.len();
         let Some(connection) = self.connections.get_mut(&end.connection) else { return Poll::Ready(Err(reset())) };
         let silent = connection.silent;
@@ -581,15 +581,15 @@ impl State {
         if side.finished || side.ended == Some(Kind::Reset) {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
-        let there = side.machine * count + other.machine;
-        let is_alone = !other.open && !self.machines[other.machine].dark;
-        if is_alone && !self.routes[there].holds_streams() {
-            let answered = self.routes[there].arrival(now, &mut self.dice);
-            side.push(answered, What::Reset, Metered::default());
+        let forward = side.machine * count + other.machine;
+        let is_peer_closed = !other.open && !self.machines[other.machine].powered_off;
+        if is_peer_closed && !self.routes[forward].blocks_streams() {
+            let reply_at = self.routes[forward].arrival(now, &mut self.rng);
+            side.push(reply_at, SegmentPayload::Reset, FrameCounts::default());
             self.woken.extend(side.reader.take());
             return Poll::Ready(Ok(bytes.len()));
         }
-        let room = WINDOW.saturating_sub(other.window_used).min(bytes.len());
+        let room = WINDOW_BYTES.saturating_sub(other.window_used).min(bytes.len());
         if room == 0 {
             side.writer = Some(context.waker().clone());
             return Poll::Pending;
@@ -599,24 +599,24 @@ impl State {
             return Poll::Ready(Ok(room));
         }
         let taken = &bytes[..room];
-        let metered = side.meter.read(taken);
-        let route = &mut self.routes[there];
-        if metered.snapshot && route.takes_snapshot_break(&mut self.tally) {
+        let counts = side.meter.read(taken);
+        let route = &mut self.routes[forward];
+        if counts.snapshot && route.take_snapshot_break(&mut self.fault_counts) {
             for side in &mut connection.sides {
                 side.inbox.clear();
                 side.last_arrival = now;
-                side.push(now, What::Reset, Metered::default());
+                side.push(now, SegmentPayload::Reset, FrameCounts::default());
                 self.woken.extend(side.reader.take());
             }
             return Poll::Ready(Ok(room));
         }
-        let arrives = route.piece(now, room, &mut self.dice, &mut self.tally);
-        other.push(arrives, What::Bytes(taken.to_vec(), 0), metered);
+        let arrives = route.send_segment(now, room, &mut self.rng, &mut self.fault_counts);
+        other.push(arrives, SegmentPayload::Bytes(taken.to_vec(), 0), counts);
         self.woken.extend(other.reader.take());
         Poll::Ready(Ok(room))
     }
 
-    fn finish(&mut self, end: End, now: Duration) {
+    fn finish(&mut self, end: Endpoint, now: Duration) {
         let count = self.machines.len();
         let Some(connection) = self.connections.get_mut(&end.connection) else { return };
         let silent = connection.silent;
@@ -624,13 +624,13 @@ impl State {
         if std::mem::replace(&mut side.finished, true) || silent {
             return;
         }
-        let there = side.machine * count + other.machine;
-        let arrives = self.routes[there].arrival(now, &mut self.dice);
-        other.push(arrives, What::End, Metered::default());
+        let forward = side.machine * count + other.machine;
+        let arrives = self.routes[forward].arrival(now, &mut self.rng);
+        other.push(arrives, SegmentPayload::Close, FrameCounts::default());
         self.woken.extend(other.reader.take());
     }
 
-    fn close(&mut self, end: End, now: Duration) {
+    fn close(&mut self, end: Endpoint, now: Duration) {
         self.finish(end, now);
         let Some(connection) = self.connections.get_mut(&end.connection) else { return };
         let [side, other] = ends(&mut connection.sides, end.side);
@@ -645,12 +645,12 @@ impl State {
     }
 
     fn send(&mut self, machine: usize, from: SocketAddr, to: SocketAddr, bytes: &[u8], now: Duration) {
-        let Some(target) = self.machine(to.ip()) else { return };
-        let at = self.route(machine, target);
-        let arrivals = self.routes[at].datagram(now, bytes.len(), &mut self.dice, &mut self.tally);
+        let Some(target) = self.machine_index(to.ip()) else { return };
+        let at = self.route_index(machine, target);
+        let arrivals = self.routes[at].send_datagram(now, bytes.len(), &mut self.rng, &mut self.fault_counts);
         let Some(socket) = self.sockets.get_mut(&to) else { return };
         for arrives in arrivals.into_iter().flatten() {
-            if socket.arriving.len() == SOCKET_BUFFER {
+            if socket.arriving.len() == MAX_BUFFERED_DATAGRAMS {
                 return;
             }
             self.datagrams_sent += 1;
@@ -666,7 +666,7 @@ impl State {
         context: &Context<'_>,
         buffer: &mut [u8],
     ) -> Result<(usize, SocketAddr), Wait> {
-        let here = self.machine(at.ip());
+        let here = self.machine_index(at.ip());
         let Some(socket) = self.sockets.get_mut(&at) else { return Err(Wait::Wake) };
         while let Some(first) = socket.arriving.first_entry() {
             let arrives = first.key().0;
@@ -678,14 +678,14 @@ impl State {
             let sender = self.machines.iter().position(|machine| machine.ip == Some(from.ip()));
             let route = sender.zip(here).map(|(sender, here)| sender * self.machines.len() + here);
             if route.is_some_and(|route| self.routes[route].is_cut()) {
-                count(&mut self.tally, FaultKind::Cut);
+                count_fault(&mut self.fault_counts, FaultKind::Cut);
                 continue;
             }
             let length = bytes.len().min(buffer.len());
             buffer[..length].copy_from_slice(&bytes[..length]);
             self.trace.record(now, from, at, Kind::Datagram, &bytes);
-            self.carried.datagrams += 1;
-            self.carried.datagram_bytes += bytes.len() as u64;
+            self.traffic.datagrams += 1;
+            self.traffic.datagram_bytes += bytes.len() as u64;
             return Ok((length, from));
         }
         socket.reader = Some(context.waker().clone());
@@ -694,9 +694,9 @@ impl State {
 }
 
 impl Side {
-    fn new(at: SocketAddr, machine: usize) -> Self {
+    fn new(addr: SocketAddr, machine: usize) -> Self {
         Self {
-            at,
+            addr,
             machine,
             inbox: VecDeque::new(),
             last_arrival: Duration::ZERO,
@@ -704,7 +704,7 @@ impl Side {
             unacknowledged: 0,
             reader: None,
             writer: None,
-            meter: Meter::default(),
+            meter: FrameMeter::default(),
             finished: false,
             open: true,
             ended: None,
@@ -712,9 +712,9 @@ impl Side {
     }
 
     /// Queues a segment for this end. It never overtakes earlier ones.
-    fn push(&mut self, arrives: Duration, what: What, metered: Metered) {
+    fn push(&mut self, arrives: Duration, payload: SegmentPayload, counts: FrameCounts) {
         self.last_arrival = self.last_arrival.max(arrives);
-        self.inbox.push_back(Piece { arrives: self.last_arrival, what, metered, held: false });
+        self.inbox.push_back(Segment { arrives: self.last_arrival, payload, counts, blocked: false });
     }
 }
 
@@ -724,11 +724,11 @@ fn ends(sides: &mut [Side; 2], side: usize) -> [&mut Side; 2] {
     if side == 0 { [first, second] } else { [second, first] }
 }
 
-fn insert_free<T: Default>(places: &mut BTreeMap<SocketAddr, T>, at: SocketAddr) -> io::Result<()> {
-    if places.contains_key(&at) {
+fn insert_unused<T: Default>(table: &mut BTreeMap<SocketAddr, T>, at: SocketAddr) -> io::Result<()> {
+    if table.contains_key(&at) {
         return Err(io::ErrorKind::AddrInUse.into());
     }
-    places.insert(at, T::default());
+    table.insert(at, T::default());
     Ok(())
 }
 

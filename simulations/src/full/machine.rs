@@ -28,7 +28,7 @@ use super::clock::MachineClock;
 use super::disk::Disk;
 use super::fabric::Fabric;
 use super::network::SimulatedNetwork;
-use super::server::{Program, Server};
+use super::server::{Server, ServerFn};
 use crate::entropy;
 
 /// The port of every node.
@@ -41,10 +41,10 @@ pub struct Machine {
 }
 
 struct Inner {
-    parts: Parts,
+    params: MachineParams,
     disk: Disk,
     /// Whether a process should be running. `starts` counts the processes started so far.
-    wanted: Cell<bool>,
+    should_run: Cell<bool>,
     starts: Cell<u64>,
     process: RefCell<Option<Process>>,
     /// The error or panic of the user's server.
@@ -60,12 +60,12 @@ struct Process {
 }
 
 /// The settings and shared resources that a world gives to a machine.
-pub(crate) struct Parts {
+pub(crate) struct MachineParams {
     pub(crate) name: String,
     pub(crate) index: usize,
     pub(crate) seed: u64,
     pub(crate) config: Config,
-    pub(crate) program: Option<Program>,
+    pub(crate) server_fn: Option<ServerFn>,
     pub(crate) fabric: Arc<Fabric>,
     pub(crate) clock: Arc<MachineClock>,
 }
@@ -77,14 +77,14 @@ pub(crate) fn ip(index: usize) -> IpAddr {
 }
 
 impl Machine {
-    pub(crate) fn new(mut parts: Parts) -> Self {
-        parts.config.name = Some(parts.name.clone());
-        parts.config.listen = SocketAddr::from((Ipv4Addr::UNSPECIFIED, PORT)).to_string();
-        parts.config.advertise = Some(SocketAddr::new(ip(parts.index), PORT).to_string());
+    pub(crate) fn new(mut params: MachineParams) -> Self {
+        params.config.name = Some(params.name.clone());
+        params.config.listen = SocketAddr::from((Ipv4Addr::UNSPECIFIED, PORT)).to_string();
+        params.config.advertise = Some(SocketAddr::new(ip(params.index), PORT).to_string());
         let inner = Inner {
-            disk: Disk::new(entropy::derive(!parts.seed, parts.index as u64)),
-            parts,
-            wanted: Cell::new(false),
+            disk: Disk::new(entropy::derive(!params.seed, params.index as u64)),
+            params,
+            should_run: Cell::new(false),
             starts: Cell::new(0),
             process: RefCell::new(None),
             failure: RefCell::new(None),
@@ -94,17 +94,17 @@ impl Machine {
 
     /// The name of the machine and its node.
     pub fn name(&self) -> &str {
-        &self.inner.parts.name
+        &self.inner.params.name
     }
 
     /// The machine's IP address.
     pub fn ip(&self) -> IpAddr {
-        ip(self.inner.parts.index)
+        ip(self.inner.params.index)
     }
 
     /// Whether a process was started here, and has neither left nor been killed.
     pub fn is_started(&self) -> bool {
-        self.inner.wanted.get()
+        self.inner.should_run.get()
     }
 
     /// The node, once it is listening.
@@ -122,7 +122,7 @@ impl Machine {
     }
 
     pub(crate) fn set_clock(&self, ahead_ms: i64) {
-        self.inner.parts.clock.set_skew_ms(ahead_ms);
+        self.inner.params.clock.set_skew_ms(ahead_ms);
     }
 
     /// Takes the server's failure, if there has been one since the last call.
@@ -131,8 +131,8 @@ impl Machine {
     }
 
     /// Makes the machine's next boot start a process.
-    pub(crate) fn want_process(&self) {
-        self.inner.wanted.set(true);
+    pub(crate) fn request_start(&self) {
+        self.inner.should_run.set(true);
         self.inner.starts.set(self.inner.starts.get() + 1);
     }
 
@@ -148,7 +148,7 @@ impl Machine {
     }
 
     /// Cancels the user's server, as `main` would on a shutdown signal. Its state is dropped and no result is reported.
-    pub(crate) fn end_server(&self) {
+    pub(crate) fn abort_server(&self) {
         if let Some(server) = self.inner.process.borrow().as_ref().and_then(|process| process.server.as_ref()) {
             server.abort();
         }
@@ -156,46 +156,48 @@ impl Machine {
 
     /// Takes the node out of the process. The process accepts no more jobs, but its existing jobs continue.
     pub(crate) fn take_node(&self) -> Option<Node> {
-        self.inner.wanted.set(false);
+        self.inner.should_run.set(false);
         self.inner.process.take().map(|process| process.node)
     }
 
     /// Runs the machine after a boot: either its process, or only a kernel that refuses connections.
     pub(crate) async fn boot(self) -> turmoil::Result {
-        if !self.inner.wanted.get() {
+        if !self.inner.should_run.get() {
             return std::future::pending().await;
         }
-        let tasks = tasks();
-        let mut life = pin!(tasks.run_until(async {
+        let tasks = new_task_set();
+        let mut process = pin!(tasks.run_until(async {
             self.serve().await?;
             std::future::pending().await
         }));
-        let Parts { fabric, index, .. } = &self.inner.parts;
+        let MachineParams { fabric, index, .. } = &self.inner.params;
         poll_fn(|context| {
-            ready!(fabric.poll_awake(*index, context));
-            life.as_mut().poll(context)
+            ready!(fabric.poll_unpaused(*index, context));
+            process.as_mut().poll(context)
         })
         .await
     }
 
     async fn serve(&self) -> turmoil::Result {
-        let Parts { name, index, seed, config, program, fabric, clock } = &self.inner.parts;
+        let MachineParams { name, index, seed, config, server_fn, fabric, clock } = &self.inner.params;
         let start = self.inner.starts.get();
-        let outside = Outside {
+        let environment = Outside {
             network: Arc::new(SimulatedNetwork::new(*index, self.ip(), fabric)),
             clock: Arc::clone(clock) as _,
             rng_seed: entropy::derive(entropy::derive(*seed, *index as u64), start),
         };
-        let node =
-            Node::builder(name).config(config.clone()).start_with(outside, Some(Box::new(self.disk().clone()))).await;
+        let node = Node::builder(name)
+            .config(config.clone())
+            .start_with(environment, Some(Box::new(self.disk().clone())))
+            .await;
         let node = node.map_err(|error| format!("{name} did not start: {error}"))?;
         let (jobs, mut queued) = mpsc::unbounded_channel();
-        let server = program.clone().map(|program| {
+        let server = server_fn.clone().map(|server_fn| {
             let (fabric, clock) = (Arc::clone(fabric), Arc::clone(clock));
             let server = Server { name: name.clone(), start, node: node.clone(), clock, fabric };
             let machine = self.clone();
             let running = tokio::task::spawn_local(async move {
-                let failure = program.run(server).await;
+                let failure = server_fn.run(server).await;
                 machine.inner.failure.replace(failure);
             });
             running.abort_handle()
@@ -209,7 +211,7 @@ impl Machine {
 }
 
 /// Creates the task set for one process, configured so that a task's panic is not ignored.
-fn tasks() -> LocalSet {
+fn new_task_set() -> LocalSet {
     #[allow(unused_mut)]
     let mut tasks = LocalSet::new();
     #[cfg(tokio_unstable)]

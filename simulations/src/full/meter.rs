@@ -5,13 +5,13 @@
 //! encrypted link, each record counts as a frame that is not part of a snapshot. Other streams are not counted.
 
 use headcount_cluster::Class;
+use headcount_cluster::encryption;
 use headcount_cluster::link::frame::{CLASS_BYTES, HEADER_BYTES, header};
 use headcount_cluster::link::handshake::{PREFIX_BYTES, decode_prefix};
-use headcount_cluster::seal;
 
 /// The counts for a range of bytes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Metered {
+pub(crate) struct FrameCounts {
     /// The frames that start in the range, excluding control frames such as heartbeats and goodbyes.
     pub(crate) frames: u64,
     /// Bytes of those frames, with their headers.
@@ -22,69 +22,69 @@ pub(crate) struct Metered {
 
 /// The parser state for one direction of a connection.
 #[derive(Debug, Default)]
-pub(crate) struct Meter {
-    greeted: bool,
-    sealed: bool,
+pub(crate) struct FrameMeter {
+    has_handshake: bool,
+    encrypted: bool,
     /// An incomplete prefix or header.
-    begun: Vec<u8>,
+    partial: Vec<u8>,
     /// Bytes of a body that are still to come.
     skip: usize,
     /// Whether the stream turned out not to be a link.
-    lost: bool,
+    invalid: bool,
 }
 
-impl Meter {
+impl FrameMeter {
     /// Parses and counts the next bytes.
-    pub(crate) fn read(&mut self, mut bytes: &[u8]) -> Metered {
-        let mut metered = Metered::default();
-        while !bytes.is_empty() && !self.lost {
+    pub(crate) fn read(&mut self, mut bytes: &[u8]) -> FrameCounts {
+        let mut counts = FrameCounts::default();
+        while !bytes.is_empty() && !self.invalid {
             if self.skip > 0 {
                 let skipped = self.skip.min(bytes.len());
                 self.skip -= skipped;
                 bytes = &bytes[skipped..];
                 continue;
             }
-            let wanted = match (self.greeted, self.sealed) {
+            let wanted = match (self.has_handshake, self.encrypted) {
                 (false, _) => PREFIX_BYTES,
                 (true, false) => HEADER_BYTES,
-                (true, true) => seal::LENGTH_BYTES,
+                (true, true) => encryption::LENGTH_BYTES,
             };
-            let taken = (wanted - self.begun.len()).min(bytes.len());
-            self.begun.extend_from_slice(&bytes[..taken]);
+            let taken = (wanted - self.partial.len()).min(bytes.len());
+            self.partial.extend_from_slice(&bytes[..taken]);
             bytes = &bytes[taken..];
-            if self.begun.len() == wanted {
-                self.begin(&mut metered);
-                self.begun.clear();
+            if self.partial.len() == wanted {
+                self.handle_header(&mut counts);
+                self.partial.clear();
             }
         }
-        metered
+        counts
     }
 
     /// Handles a complete prefix or header.
-    fn begin(&mut self, metered: &mut Metered) {
-        if let Ok(prefix) = <&[u8; PREFIX_BYTES]>::try_from(&self.begun[..]) {
+    fn handle_header(&mut self, counts: &mut FrameCounts) {
+        if let Ok(prefix) = <&[u8; PREFIX_BYTES]>::try_from(&self.partial[..]) {
             match decode_prefix(prefix) {
                 Ok((versions, body)) => {
-                    (self.greeted, self.sealed, self.skip) = (true, seal::is_sealed(versions), body);
+                    (self.has_handshake, self.encrypted, self.skip) = (true, encryption::is_encrypted(versions), body);
                 }
-                Err(_) => self.lost = true,
+                Err(_) => self.invalid = true,
             }
             return;
         }
-        if let &[a, b] = &self.begun[..] {
+        if let &[a, b] = &self.partial[..] {
             self.skip = usize::from(u16::from_le_bytes([a, b]));
-            metered.frames += 1;
-            metered.frame_bytes += (seal::LENGTH_BYTES + self.skip) as u64;
+            counts.frames += 1;
+            counts.frame_bytes += (encryption::LENGTH_BYTES + self.skip) as u64;
             return;
         }
-        let &[a, b, c, d, class] = &self.begun[..] else { return };
+        let &[a, b, c, d, class] = &self.partial[..] else { return };
         let length = u32::from_le_bytes([a, b, c, d]) as usize;
         self.skip = length.saturating_sub(CLASS_BYTES);
-        let is = |of| header(of, 0)[HEADER_BYTES - 1] == class;
-        if !is(Class::Control) {
-            metered.frames += 1;
-            metered.frame_bytes += (HEADER_BYTES + self.skip) as u64;
-            metered.snapshot |= is(Class::Bulk);
+        let is_class = |of| header(of, 0)[HEADER_BYTES - 1] == class;
+        if !is_class(Class::Control) {
+            counts.frames += 1;
+            counts.frame_bytes += (HEADER_BYTES + self.skip) as u64;
+            counts.snapshot |= is_class(Class::Bulk);
         }
     }
 }
@@ -103,30 +103,30 @@ mod tests {
         encode(Class::Control, &[1], &mut bytes);
         encode(Class::Bulk, &[7; 20], &mut bytes);
         for size in [1, 3, 7, 64, bytes.len()] {
-            let mut meter = Meter::default();
-            let mut sum = Metered::default();
+            let mut meter = FrameMeter::default();
+            let mut sum = FrameCounts::default();
             for chunk in bytes.chunks(size) {
-                let metered = meter.read(chunk);
-                sum.frames += metered.frames;
-                sum.frame_bytes += metered.frame_bytes;
-                sum.snapshot |= metered.snapshot;
+                let counts = meter.read(chunk);
+                sum.frames += counts.frames;
+                sum.frame_bytes += counts.frame_bytes;
+                sum.snapshot |= counts.snapshot;
             }
-            assert_eq!(sum, Metered { frames: 2, frame_bytes: 330, snapshot: true }, "in chunks of {size}");
+            assert_eq!(sum, FrameCounts { frames: 2, frame_bytes: 330, snapshot: true }, "in chunks of {size}");
         }
     }
 
     #[test]
     fn encrypted_records_count_as_frames() {
-        let mut bytes = handshake::frame(seal::SEALED_VERSIONS, &[7; 48]);
+        let mut bytes = handshake::frame(encryption::ENCRYPTED_VERSIONS, &[7; 48]);
         for length in [300_u16, 20] {
             bytes.extend(length.to_le_bytes());
             bytes.resize(bytes.len() + usize::from(length), 7);
         }
-        assert_eq!(Meter::default().read(&bytes), Metered { frames: 2, frame_bytes: 324, snapshot: false });
+        assert_eq!(FrameMeter::default().read(&bytes), FrameCounts { frames: 2, frame_bytes: 324, snapshot: false });
     }
 
     #[test]
     fn a_stream_that_is_not_a_link_is_not_counted() {
-        assert_eq!(Meter::default().read(&[7; 100]), Metered::default());
+        assert_eq!(FrameMeter::default().read(&[7; 100]), FrameCounts::default());
     }
 }

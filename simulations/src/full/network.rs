@@ -19,8 +19,8 @@ use headcount_cluster::net::{Datagrams, Listener, Stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-use super::fabric::{Dialled, End, Fabric, Wait};
-use super::route::RETRANSMISSION;
+use super::fabric::{DialOutcome, Endpoint, Fabric, Wait};
+use super::route::RETRANSMISSION_TIMEOUT;
 
 /// The network as one machine sees it.
 #[derive(Debug, Clone)]
@@ -36,29 +36,29 @@ impl SimulatedNetwork {
     }
 
     /// Resolves an unspecified address to the machine's only address.
-    fn own(&self, addr: SocketAddr) -> SocketAddr {
+    fn bind_addr(&self, addr: SocketAddr) -> SocketAddr {
         if addr.ip().is_unspecified() { SocketAddr::new(self.ip, addr.port()) } else { addr }
     }
 
     async fn dial(&self, to: SocketAddr) -> io::Result<Box<dyn Stream>> {
         loop {
             sleep(self.fabric.transit(self.machine, to)).await;
-            let (end, answered) = match self.fabric.dial(self.machine, to) {
-                Dialled::Lost => {
-                    sleep(RETRANSMISSION).await;
+            let (end, reply_at) = match self.fabric.dial(self.machine, to) {
+                DialOutcome::Lost => {
+                    sleep(RETRANSMISSION_TIMEOUT).await;
                     continue;
                 }
-                Dialled::Refused(answered) => {
-                    sleep(answered.saturating_sub(self.fabric.now())).await;
+                DialOutcome::Refused(reply_at) => {
+                    sleep(reply_at.saturating_sub(self.fabric.now())).await;
                     return Err(io::ErrorKind::ConnectionRefused.into());
                 }
-                Dialled::Connected(end, answered) => (end, answered),
+                DialOutcome::Connected(end, reply_at) => (end, reply_at),
             };
             // Create the stream now, so that cancelling the attempt closes the connection.
             let stream = SimulatedStream::new(end, &self.fabric);
-            sleep(answered.saturating_sub(self.fabric.now())).await;
-            while !self.fabric.hears(end) {
-                sleep(RETRANSMISSION).await;
+            sleep(reply_at.saturating_sub(self.fabric.now())).await;
+            while !self.fabric.confirm_connect(end) {
+                sleep(RETRANSMISSION_TIMEOUT).await;
             }
             return Ok(Box::new(stream));
         }
@@ -67,13 +67,13 @@ impl SimulatedNetwork {
 
 impl Network for SimulatedNetwork {
     fn bind_tcp(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
-        let at = self.own(addr);
+        let at = self.bind_addr(addr);
         let listener = || Box::new(SimulatedListener { at, fabric: Arc::clone(&self.fabric) }) as Box<dyn Listener>;
         std::future::ready(self.fabric.listen(at).map(|()| listener())).boxed()
     }
 
     fn bind_udp(&self, addr: SocketAddr) -> BoxFuture<'_, io::Result<Arc<dyn Datagrams>>> {
-        let (machine, at) = (self.machine, self.own(addr));
+        let (machine, at) = (self.machine, self.bind_addr(addr));
         let socket =
             || Arc::new(SimulatedDatagrams { machine, at, fabric: Arc::clone(&self.fabric) }) as Arc<dyn Datagrams>;
         std::future::ready(self.fabric.bind(at).map(|()| socket())).boxed()
@@ -116,14 +116,14 @@ impl Drop for SimulatedListener {
 }
 
 struct SimulatedStream {
-    end: End,
+    end: Endpoint,
     fabric: Arc<Fabric>,
     /// The next segment's arrival time, and the timer for it.
     timer: Option<(Duration, Pin<Box<Sleep>>)>,
 }
 
 impl SimulatedStream {
-    fn new(end: End, fabric: &Arc<Fabric>) -> Self {
+    fn new(end: Endpoint, fabric: &Arc<Fabric>) -> Self {
         Self { end, fabric: Arc::clone(fabric), timer: None }
     }
 }
@@ -138,9 +138,9 @@ impl AsyncRead for SimulatedStream {
             match self.fabric.poll_read(self.end, context, buffer) {
                 Ok(result) => return Poll::Ready(result),
                 Err(Wait::Wake) => return Poll::Pending,
-                Err(Wait::Until(moment)) => {
+                Err(Wait::Until(deadline)) => {
                     let now = self.fabric.now();
-                    ready!(poll_timer(&mut self.timer, moment, now, context));
+                    ready!(poll_timer(&mut self.timer, deadline, now, context));
                 }
             }
         }
@@ -168,15 +168,15 @@ impl Drop for SimulatedStream {
     }
 }
 
-/// Waits until `moment`. The timer is recreated only if the time has changed.
+/// Waits until `deadline`. The timer is recreated only if the time has changed.
 fn poll_timer(
     timer: &mut Option<(Duration, Pin<Box<Sleep>>)>,
-    moment: Duration,
+    deadline: Duration,
     now: Duration,
     context: &mut Context<'_>,
 ) -> Poll<()> {
-    if timer.as_ref().is_none_or(|(set_for, _)| *set_for != moment) {
-        *timer = Some((moment, Box::pin(sleep(moment.saturating_sub(now)))));
+    if timer.as_ref().is_none_or(|(set_for, _)| *set_for != deadline) {
+        *timer = Some((deadline, Box::pin(sleep(deadline.saturating_sub(now)))));
     }
     if let Some((_, sleep)) = timer {
         ready!(sleep.as_mut().poll(context));
@@ -198,7 +198,7 @@ impl Datagrams for SimulatedDatagrams {
 
     fn send_to<'a>(&'a self, bytes: &'a [u8], to: SocketAddr) -> BoxFuture<'a, io::Result<()>> {
         async move {
-            poll_fn(|context| self.fabric.poll_awake(self.machine, context)).await;
+            poll_fn(|context| self.fabric.poll_unpaused(self.machine, context)).await;
             self.fabric.send(self.machine, self.at, to, bytes);
             Ok(())
         }
@@ -208,13 +208,13 @@ impl Datagrams for SimulatedDatagrams {
     fn recv_from<'a>(&'a self, buffer: &'a mut [u8]) -> BoxFuture<'a, io::Result<(usize, SocketAddr)>> {
         let mut timer = None;
         poll_fn(move |context| {
-            ready!(self.fabric.poll_awake(self.machine, context));
+            ready!(self.fabric.poll_unpaused(self.machine, context));
             loop {
                 match self.fabric.poll_receive(self.at, context, buffer) {
                     Ok(received) => return Poll::Ready(Ok(received)),
                     Err(Wait::Wake) => return Poll::Pending,
-                    Err(Wait::Until(moment)) => {
-                        ready!(poll_timer(&mut timer, moment, self.fabric.now(), context));
+                    Err(Wait::Until(deadline)) => {
+                        ready!(poll_timer(&mut timer, deadline, self.fabric.now(), context));
                     }
                 }
             }

@@ -6,38 +6,42 @@
 use std::env::VarError;
 use std::ops::Range;
 
+// Names used by releases up to 0.1.2.
+#[doc(hidden)]
+pub use self::from_env as asked_for;
+
 /// The environment variable that overrides the seeds: `HEADCOUNT_SIMULATION_SEEDS=1..1000` for a range, or
 /// `HEADCOUNT_SIMULATION_SEEDS=7` for one. It is unrelated to `HEADCOUNT_SEEDS`, which lists a node's seed nodes.
 pub const SEEDS_VARIABLE: &str = "HEADCOUNT_SIMULATION_SEEDS";
 
-/// Returns the seeds to run: those in [`SEEDS_VARIABLE`] if it is set, otherwise `usual`.
+/// Returns the seeds to run: those in [`SEEDS_VARIABLE`] if it is set, otherwise `default`.
 ///
 /// # Panics
 /// If the variable is neither a number nor a range, or the range is empty, which would let a test pass without running.
-pub fn seeds(usual: Range<u64>) -> Range<u64> {
-    asked_for().unwrap_or(usual)
+pub fn seeds(default: Range<u64>) -> Range<u64> {
+    from_env().unwrap_or(default)
 }
 
 /// Returns the seeds in [`SEEDS_VARIABLE`], if it is set.
 ///
 /// # Panics
 /// In the same cases as [`seeds`].
-pub fn asked_for() -> Option<Range<u64>> {
-    let asked = match std::env::var(SEEDS_VARIABLE) {
-        Ok(asked) => asked,
+pub fn from_env() -> Option<Range<u64>> {
+    let value = match std::env::var(SEEDS_VARIABLE) {
+        Ok(value) => value,
         Err(VarError::NotPresent) => return None,
-        Err(VarError::NotUnicode(asked)) => panic!("{SEEDS_VARIABLE} is {}, which is not UTF-8", asked.display()),
+        Err(VarError::NotUnicode(value)) => panic!("{SEEDS_VARIABLE} is {}, which is not UTF-8", value.display()),
     };
-    Some(parse(&asked).unwrap_or_else(|why| panic!("{SEEDS_VARIABLE} is {asked:?}: {why}")))
+    Some(parse(&value).unwrap_or_else(|why| panic!("{SEEDS_VARIABLE} is {value:?}: {why}")))
 }
 
 /// Parses a seed or a range of seeds.
-fn parse(asked: &str) -> Result<Range<u64>, &'static str> {
-    const WANTED: &str = "expected a seed such as 7, or a range such as 1..1000";
-    let number = |text: &str| text.trim().parse::<u64>().map_err(|_| WANTED);
-    let range = match asked.split_once("..") {
+fn parse(value: &str) -> Result<Range<u64>, &'static str> {
+    const EXPECTED_FORMAT: &str = "expected a seed such as 7, or a range such as 1..1000";
+    let number = |text: &str| text.trim().parse::<u64>().map_err(|_| EXPECTED_FORMAT);
+    let range = match value.split_once("..") {
         Some((first, end)) => number(first)?..number(end)?,
-        None => number(asked)?..number(asked)?.checked_add(1).ok_or(WANTED)?,
+        None => number(value)?..number(value)?.checked_add(1).ok_or(EXPECTED_FORMAT)?,
     };
     if range.is_empty() { Err("the range is empty: its end is exclusive") } else { Ok(range) }
 }
@@ -54,11 +58,11 @@ mod tests {
 
     #[test]
     fn an_invalid_or_empty_range_is_an_error() {
-        for asked in ["", "some", "1..", "..5", "1..=5", "-3", "18446744073709551615"] {
-            assert_eq!(parse(asked), Err("expected a seed such as 7, or a range such as 1..1000"), "{asked}");
+        for value in ["", "some", "1..", "..5", "1..=5", "-3", "18446744073709551615"] {
+            assert_eq!(parse(value), Err("expected a seed such as 7, or a range such as 1..1000"), "{value}");
         }
-        for asked in ["5..5", "9..3"] {
-            assert!(parse(asked).unwrap_err().starts_with("the range is empty"), "{asked}");
+        for value in ["5..5", "9..3"] {
+            assert!(parse(value).unwrap_err().starts_with("the range is empty"), "{value}");
         }
     }
 }

@@ -23,14 +23,14 @@ pub type ServerResult = Result<(), Box<dyn Error>>;
 
 /// A type-erased server function.
 #[derive(Clone)]
-pub(crate) struct Program(Arc<dyn Fn(Server) -> LocalBoxFuture<'static, ServerResult> + Send + Sync>);
+pub(crate) struct ServerFn(Arc<dyn Fn(Server) -> LocalBoxFuture<'static, ServerResult> + Send + Sync>);
 
-impl Program {
-    pub(crate) fn new<F>(program: impl Fn(Server) -> F + Send + Sync + 'static) -> Self
+impl ServerFn {
+    pub(crate) fn new<F>(server_fn: impl Fn(Server) -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = ServerResult> + 'static,
     {
-        Self(Arc::new(move |server| program(server).boxed_local()))
+        Self(Arc::new(move |server| server_fn(server).boxed_local()))
     }
 
     /// Runs the server, and returns its error or panic message, if any.
@@ -39,15 +39,15 @@ impl Program {
             Ok(Ok(())) => None,
             Ok(Err(error)) => Some(error.to_string()),
             Err(panic) => {
-                let words = panic.downcast_ref::<&str>().map(|words| (*words).to_owned());
-                let words = words.or_else(|| panic.downcast_ref::<String>().cloned());
-                Some(format!("it panicked: {}", words.as_deref().unwrap_or("(no message)")))
+                let message = panic.downcast_ref::<&str>().map(|message| (*message).to_owned());
+                let message = message.or_else(|| panic.downcast_ref::<String>().cloned());
+                Some(format!("it panicked: {}", message.as_deref().unwrap_or("(no message)")))
             }
         }
     }
 }
 
-impl fmt::Debug for Program {
+impl fmt::Debug for ServerFn {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Program")
     }

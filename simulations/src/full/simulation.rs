@@ -15,7 +15,7 @@ use headcount_cluster::knobs::{Knob, KnobGuard};
 
 use super::clock::VirtualTime;
 use super::seeds::SEEDS_VARIABLE;
-use super::server::{Program, Server, ServerResult};
+use super::server::{Server, ServerFn, ServerResult};
 use super::trace::Trace;
 use super::world::World;
 use crate::plan::Plan;
@@ -25,10 +25,10 @@ use crate::{entropy, knobs};
 const SEED_NODES: usize = 3;
 
 /// How many events before a difference are shown.
-const CONTEXT: usize = 5;
+const CONTEXT_EVENTS: usize = 5;
 
 /// The usual causes of nondeterminism.
-const SUSPECTS: &str = "the sender of the first difference did something that is not determined by the seed. \
+const NONDETERMINISM_HINT: &str = "the sender of the first difference did something that is not determined by the seed. \
     Check it for:\n  \
     std::time::Instant or SystemTime (use tokio::time, Server::now, Server::wall_time)\n  \
     threads, spawn_blocking, actix Arbiters, rayon: the operating system schedules them\n  \
@@ -47,10 +47,10 @@ pub struct Simulation {
     pub(crate) config: Config,
     pub(crate) tick: Duration,
     pub(crate) latency: (Duration, Duration),
-    pub(crate) program: Option<Program>,
+    pub(crate) server_fn: Option<ServerFn>,
     pub(crate) keeps_trace: bool,
     /// Whether to start all machines before the scenario begins.
-    boots: bool,
+    auto_start: bool,
     knobs: Vec<(Knob, usize)>,
 }
 
@@ -74,9 +74,9 @@ impl Simulation {
             config: Config::default(),
             tick: ms(5),
             latency: (ms(1), ms(20)),
-            program: None,
+            server_fn: None,
             keeps_trace: true,
-            boots: false,
+            auto_start: false,
             knobs: Vec::new(),
         };
         simulation.named(names)
@@ -94,11 +94,11 @@ impl Simulation {
         simulation.config = plan.settings.config();
         simulation.config.seeds = seeds;
         simulation.keeps_trace = false;
-        simulation.boots = true;
+        simulation.auto_start = true;
         simulation.knobs = knobs::of(plan);
-        let (least, most) = plan.settings.latency_ms;
+        let (min, max) = plan.settings.latency_ms;
         let ms = |ms: u32| Duration::from_millis(u64::from(ms));
-        simulation.latency(ms(least)..ms(most))
+        simulation.latency(ms(min)..ms(max))
     }
 
     /// Sets the random seed. Default 0.
@@ -120,8 +120,8 @@ impl Simulation {
     fn named(mut self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.names = names.into_iter().map(Into::into).collect();
         assert!(!self.names.is_empty(), "a world needs at least one machine");
-        let twice = (1..self.names.len()).find(|index| self.names[..*index].contains(&self.names[*index]));
-        if let Some(index) = twice {
+        let duplicate = (1..self.names.len()).find(|index| self.names[..*index].contains(&self.names[*index]));
+        if let Some(index) = duplicate {
             panic!("duplicate machine name {:?}", self.names[index]);
         }
         let seed_node = |index| format!("{}:{}", super::machine::ip(index), super::machine::PORT);
@@ -154,7 +154,7 @@ impl Simulation {
     /// If the minimum exceeds the maximum.
     #[track_caller]
     pub fn latency(mut self, bounds: Range<Duration>) -> Self {
-        self.latency = in_order(&bounds);
+        self.latency = latency_bounds(&bounds);
         self
     }
 
@@ -164,33 +164,33 @@ impl Simulation {
     where
         F: Future<Output = ServerResult> + 'static,
     {
-        self.program = Some(Program::new(server));
+        self.server_fn = Some(ServerFn::new(server));
         self
     }
 
-    /// Runs the scenario `story` on a dedicated thread, and returns its result.
+    /// Runs the scenario `scenario` on a dedicated thread, and returns its result.
     ///
     /// # Panics
     /// If the scenario, a node or a server panics. The seed and the virtual time are printed.
-    pub fn run<T: Send>(self, story: impl FnOnce(&mut World) -> T + Send) -> T {
-        demand_tokio_unstable();
+    pub fn run<T: Send>(self, scenario: impl FnOnce(&mut World) -> T + Send) -> T {
+        require_tokio_unstable();
         let seed = self.seed;
         let time = Arc::new(VirtualTime::default());
-        let its_time = Arc::clone(&time);
-        let told = thread::scope(|scope| {
-            let history = thread::Builder::new().name(format!("world-{seed}")).spawn_scoped(scope, move || {
-                entropy::arm(seed);
+        let world_time = Arc::clone(&time);
+        let result = thread::scope(|scope| {
+            let handle = thread::Builder::new().name(format!("world-{seed}")).spawn_scoped(scope, move || {
+                entropy::seed_thread(seed);
                 let _knobs = KnobGuard::set(&self.knobs);
-                let boots = self.boots;
-                let mut world = World::new(self, its_time);
-                if boots {
+                let auto_start = self.auto_start;
+                let mut world = World::new(self, world_time);
+                if auto_start {
                     world.boot_all();
                 }
-                story(&mut world)
+                scenario(&mut world)
             });
-            history.expect("cannot spawn the simulation's thread").join()
+            handle.expect("cannot spawn the simulation's thread").join()
         });
-        told.unwrap_or_else(|panic| {
+        result.unwrap_or_else(|panic| {
             eprintln!(
                 "\nthe simulation with seed {seed} failed at {:.3} s of virtual time. The same seed always fails in \
                  the same way: reproduce it with Simulation::new({seed}), or with {SEEDS_VARIABLE}={seed} if the test \
@@ -201,7 +201,7 @@ impl Simulation {
         })
     }
 
-    /// Runs the scenario `story` twice to check that it is deterministic, and returns the result of the first run.
+    /// Runs the scenario `scenario` twice to check that it is deterministic, and returns the result of the first run.
     ///
     /// Both runs must deliver the same messages at the same times. They differ if code on a node or in the scenario
     /// depends on anything but the seed and virtual time: real clocks, threads, files or sockets, the order of memory
@@ -210,16 +210,16 @@ impl Simulation {
     /// # Panics
     /// If the scenario panics or the two runs differ. The message shows the first difference, the events before it and
     /// the usual causes.
-    pub fn run_twice<T: Send>(mut self, story: impl Fn(&mut World) -> T + Send + Sync) -> T {
+    pub fn run_twice<T: Send>(mut self, scenario: impl Fn(&mut World) -> T + Send + Sync) -> T {
         self.keeps_trace = true;
         let seed = self.seed;
-        let once = |simulation: Self| simulation.run(|world| (story(world), world.trace()));
-        let (told, first) = once(self.clone());
+        let once = |simulation: Self| simulation.run(|world| (scenario(world), world.trace()));
+        let (result, first) = once(self.clone());
         let (_, second) = once(self);
-        if let Some(words) = difference(&first, &second) {
-            panic!("two runs of seed {seed} differ.\n{words}\n{SUSPECTS}");
+        if let Some(message) = describe_difference(&first, &second) {
+            panic!("two runs of seed {seed} differ.\n{message}\n{NONDETERMINISM_HINT}");
         }
-        told
+        result
     }
 }
 
@@ -228,28 +228,28 @@ impl Simulation {
 /// # Panics
 /// If the minimum exceeds the maximum.
 #[track_caller]
-pub(super) fn in_order(bounds: &Range<Duration>) -> (Duration, Duration) {
-    let (least, most) = (bounds.start, bounds.end);
-    assert!(least <= most, "the minimum latency {least:?} exceeds the maximum {most:?}");
-    (least, most)
+pub(super) fn latency_bounds(bounds: &Range<Duration>) -> (Duration, Duration) {
+    let (min, max) = (bounds.start, bounds.end);
+    assert!(min <= max, "the minimum latency {min:?} exceeds the maximum {max:?}");
+    (min, max)
 }
 
 /// Panics without `tokio_unstable`, which is needed to seed tokio's own random choices.
-fn demand_tokio_unstable() {
+fn require_tokio_unstable() {
     #[cfg(not(tokio_unstable))]
     panic!("simulations need `rustflags = [\"--cfg\", \"tokio_unstable\"]` under [build] in .cargo/config.toml");
 }
 
 /// Describes the first difference between two traces.
-fn difference(first: &Trace, second: &Trace) -> Option<String> {
-    let (place, mine, theirs) = first.first_difference(second)?;
-    let mut words = format!("After {place} identical events, ending with");
-    for event in &first.events()[place.saturating_sub(CONTEXT)..place] {
-        let _ = write!(words, "\n    {event}");
+fn describe_difference(first: &Trace, second: &Trace) -> Option<String> {
+    let (index, mine, theirs) = first.first_difference(second)?;
+    let mut message = format!("After {index} identical events, ending with");
+    for event in &first.events()[index.saturating_sub(CONTEXT_EVENTS)..index] {
+        let _ = write!(message, "\n    {event}");
     }
     for (run, event) in [("first", mine), ("second", theirs)] {
         let event = event.map_or_else(|| "no further event".to_owned(), |event| event.to_string());
-        let _ = write!(words, "\n  the {run} run has\n    {event}");
+        let _ = write!(message, "\n  the {run} run has\n    {event}");
     }
-    Some(words)
+    Some(message)
 }

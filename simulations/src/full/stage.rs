@@ -21,7 +21,7 @@ use headcount_cluster::Origin;
 use super::route::Route;
 use super::world::World;
 use crate::plan::{Fault, FaultKind};
-use crate::stage::{Carried, Look, Stage};
+use crate::stage::{NodeProbe, Stage, Traffic};
 
 impl Stage for World {
     fn now_ms(&self) -> u64 {
@@ -45,7 +45,7 @@ impl Stage for World {
             Fault::Start { node } => self.boot_machine(node),
             Fault::Crash { node } => self.crash_machine(node),
             Fault::PowerOff { node } => self.power_off_machine(node),
-            Fault::Leave { node } => self.let_leave(node),
+            Fault::Leave { node } => self.start_leave(node),
             Fault::Pause { node } => self.machines[node].is_started() && self.set_paused(node, true),
             Fault::Resume { node } => self.set_paused(node, false),
             Fault::SetClock { node, ahead_ms } => {
@@ -53,7 +53,7 @@ impl Stage for World {
                 true
             }
             Fault::Mend { from, to } => self.fabric.set_cut(from, to, false),
-            Fault::Widen { from, to } => self.fabric.widen(from, to),
+            Fault::Widen { from, to } => self.fabric.remove_bandwidth_limit(from, to),
             Fault::Cut { .. }
             | Fault::Lose { .. }
             | Fault::Repeat { .. }
@@ -61,13 +61,13 @@ impl Stage for World {
             | Fault::Clog { .. }
             | Fault::Narrow { .. }
             | Fault::BreakSnapshot { .. } => {
-                self.worsen(fault);
+                self.apply_network_fault(fault);
                 // These faults are counted when they affect traffic.
                 false
             }
         };
         if happened {
-            self.fabric.tally(fault.kind());
+            self.fabric.count_fault(fault.kind());
         }
     }
 
@@ -79,7 +79,7 @@ impl Stage for World {
         }
     }
 
-    fn look(&self, node: usize) -> Option<Look> {
+    fn look(&self, node: usize) -> Option<NodeProbe> {
         let paused = self.fabric.is_paused(node);
         let node = self.machines[node].node()?;
         let me = node.me();
@@ -88,7 +88,7 @@ impl Stage for World {
         let mut linked = node.linked();
         linked.sort();
         let ready = node.ready().now_or_never().is_some_and(|ready| ready.is_ok());
-        Some(Look { me, members, linked, ready, paused, presence: node.presence() })
+        Some(NodeProbe { me, members, linked, ready, paused, presence: node.presence() })
     }
 
     fn origin(&self, node: usize) -> Option<Origin> {
@@ -100,11 +100,11 @@ impl Stage for World {
     }
 
     fn occurred(&self) -> BTreeMap<FaultKind, u64> {
-        self.fabric.occurred()
+        self.fabric.fault_counts()
     }
 
-    fn carried(&self) -> Carried {
-        self.fabric.carried()
+    fn carried(&self) -> Traffic {
+        self.fabric.traffic()
     }
 
     fn trace_hash(&self) -> u64 {
@@ -121,33 +121,35 @@ impl World {
     }
 
     /// Starts a node's graceful leave. Returns `false` if no node was listening.
-    fn let_leave(&mut self, node: usize) -> bool {
+    fn start_leave(&mut self, node: usize) -> bool {
         let machine = self.machines[node].clone();
         let Some(leaving) = machine.node() else { return false };
-        let taken = machine.run(async move { drop(leaving.leave().await) });
+        let accepted = machine.run(async move { drop(leaving.leave().await) });
         machine.clear_process();
-        taken
+        accepted
     }
 
     /// Applies a network fault to one direction.
-    fn worsen(&mut self, fault: &Fault) {
+    fn apply_network_fault(&mut self, fault: &Fault) {
         let ms = |ms: u32| Duration::from_millis(u64::from(ms));
         let now = self.now();
         let fabric = &self.fabric;
         match *fault {
             Fault::Cut { from, to } => drop(fabric.set_cut(from, to, true)),
-            Fault::Lose { from, to, percent } => fabric.change(from, to, |route| route.lose(percent)),
-            Fault::Repeat { from, to, percent } => fabric.change(from, to, |route| route.repeat(percent)),
-            Fault::Delay { from, to, min_ms, max_ms } => {
-                fabric.change(from, to, |route| route.slow_down(Some((ms(min_ms), ms(max_ms)))));
+            Fault::Lose { from, to, percent } => fabric.update_route(from, to, |route| route.set_loss(percent)),
+            Fault::Repeat { from, to, percent } => {
+                fabric.update_route(from, to, |route| route.set_duplication(percent))
             }
-            Fault::Clog { from, to, ms: stuck } => {
-                fabric.change(from, to, |route| route.clog_until(now + ms(stuck)));
+            Fault::Delay { from, to, min_ms, max_ms } => {
+                fabric.update_route(from, to, |route| route.set_latency(Some((ms(min_ms), ms(max_ms)))));
+            }
+            Fault::Clog { from, to, ms: clog_ms } => {
+                fabric.update_route(from, to, |route| route.clog_until(now + ms(clog_ms)));
             }
             Fault::Narrow { from, to, bytes_per_second } => {
-                fabric.change(from, to, |route| route.set_width(Some(bytes_per_second)));
+                fabric.update_route(from, to, |route| route.set_bandwidth(Some(bytes_per_second)));
             }
-            Fault::BreakSnapshot { from, to } => fabric.change(from, to, Route::break_snapshot),
+            Fault::BreakSnapshot { from, to } => fabric.update_route(from, to, Route::break_snapshot),
             Fault::Start { .. }
             | Fault::Crash { .. }
             | Fault::PowerOff { .. }

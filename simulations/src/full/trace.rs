@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 pub struct Trace {
     events: Vec<Event>,
     /// Only the hash is kept.
-    forgets: bool,
+    hash_only: bool,
     hash: u64,
 }
 
@@ -69,28 +69,30 @@ impl Trace {
     /// Returns the index of the first difference and each trace's event there, or `None` if the traces are equal.
     pub fn first_difference(&self, other: &Self) -> Option<(usize, Option<Event>, Option<Event>)> {
         let longest = self.events.len().max(other.events.len());
-        let at = |trace: &Self, place: usize| trace.events.get(place).copied();
-        (0..longest).map(|place| (place, at(self, place), at(other, place))).find(|(_, mine, theirs)| mine != theirs)
+        let at = |trace: &Self, index: usize| trace.events.get(index).copied();
+        (0..longest).map(|index| (index, at(self, index), at(other, index))).find(|(_, mine, theirs)| mine != theirs)
     }
 
     /// Creates a trace that keeps only the hash.
-    pub(crate) fn forgetting() -> Self {
-        Self { forgets: true, ..Self::default() }
+    pub(crate) fn hash_only() -> Self {
+        Self { hash_only: true, ..Self::default() }
     }
 
     pub(crate) fn record(&mut self, at: Duration, from: SocketAddr, to: SocketAddr, kind: Kind, bytes: &[u8]) {
         let event = Event { at, from, to, kind, bytes: bytes.len(), hash: xxh3_64(bytes) };
-        for number in [at.as_nanos() as u64, place(from), place(to), kind as u64, bytes.len() as u64, event.hash] {
+        for number in
+            [at.as_nanos() as u64, pack_addr(from), pack_addr(to), kind as u64, bytes.len() as u64, event.hash]
+        {
             self.hash = xxh3_64_with_seed(&number.to_le_bytes(), self.hash);
         }
-        if !self.forgets {
+        if !self.hash_only {
             self.events.push(event);
         }
     }
 }
 
 /// Packs an address into an integer for hashing.
-fn place(at: SocketAddr) -> u64 {
+fn pack_addr(at: SocketAddr) -> u64 {
     let ip = match at.ip() {
         IpAddr::V4(ip) => u64::from(ip.to_bits()),
         IpAddr::V6(ip) => ip.to_bits() as u64,

@@ -24,15 +24,15 @@ use headcount::{ClusterPresence, LeaveReport, Member, MemberState, Node, NodeId}
 
 use super::clock::{EPOCH, MachineClock, VirtualTime};
 use super::fabric::Fabric;
-use super::machine::{Machine, Parts};
-use super::simulation::{Simulation, in_order};
+use super::machine::{Machine, MachineParams};
+use super::simulation::{Simulation, latency_bounds};
 use super::trace::Trace;
 
 /// The timeout for a node to become ready, and for a command to complete.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// How many of the scenario's latest actions are printed on failure.
-const TOLD: usize = 12;
+const MAX_RECENT_ACTIONS: usize = 12;
 
 /// A running simulation: machines, the network between them, and virtual time.
 pub struct World {
@@ -42,7 +42,7 @@ pub struct World {
     pub(super) machines: Vec<Machine>,
     sim: turmoil::Sim<'static>,
     /// The scenario's latest actions, with their times.
-    done: VecDeque<(Duration, String)>,
+    recent_actions: VecDeque<(Duration, String)>,
 }
 
 impl World {
@@ -54,16 +54,16 @@ impl World {
             .enable_random_order()
             .build();
         let ips: Vec<IpAddr> = (0..simulation.names.len()).map(super::machine::ip).collect();
-        let trace = if simulation.keeps_trace { Trace::default() } else { Trace::forgetting() };
+        let trace = if simulation.keeps_trace { Trace::default() } else { Trace::hash_only() };
         let fabric = Arc::new(Fabric::new(&time, simulation.seed, &ips, simulation.latency, trace));
-        let mut world = Self { simulation, time, fabric, machines: Vec::new(), sim, done: VecDeque::new() };
+        let mut world = Self { simulation, time, fabric, machines: Vec::new(), sim, recent_actions: VecDeque::new() };
         for (index, name) in world.simulation.names.iter().enumerate() {
-            let machine = Machine::new(Parts {
+            let machine = Machine::new(MachineParams {
                 name: name.clone(),
                 index,
                 seed: world.simulation.seed,
                 config: world.simulation.config.clone(),
-                program: world.simulation.program.clone(),
+                server_fn: world.simulation.server_fn.clone(),
                 fabric: Arc::clone(&world.fabric),
                 clock: Arc::new(MachineClock::new(&world.time)),
             });
@@ -131,14 +131,14 @@ impl World {
         for name in &names {
             self.boot(name);
         }
-        self.until("all nodes are ready", PATIENCE, |world| names.iter().all(|name| world.is_ready(name)));
+        self.until("all nodes are ready", TIMEOUT, |world| names.iter().all(|name| world.is_ready(name)));
     }
 
     /// Starts or restarts a stopped node, and waits until it is ready.
     #[track_caller]
     pub fn start(&mut self, name: &str) {
         self.boot(name);
-        self.until(&format!("{name} is ready"), PATIENCE, |world| world.is_ready(name));
+        self.until(&format!("{name} is ready"), TIMEOUT, |world| world.is_ready(name));
     }
 
     /// Starts a node without waiting until it is ready. This also powers its machine back on.
@@ -206,10 +206,10 @@ impl World {
     /// If the node is not running.
     #[track_caller]
     pub fn leave(&mut self, name: &str) -> LeaveReport {
-        self.note(format!("{name} leaves"));
+        self.record_action(format!("{name} leaves"));
         let index = self.index(name);
         let machine = self.machines[index].clone();
-        machine.end_server();
+        machine.abort_server();
         let leaver = machine.clone();
         let report = self.run_on(&machine, "it has left", async move {
             match leaver.take_node() {
@@ -225,7 +225,7 @@ impl World {
     /// the partition heals or they time out. Datagrams are lost.
     #[track_caller]
     pub fn partition(&mut self, one: &[&str], other: &[&str]) {
-        self.note(format!("{} | {} are partitioned from each other", one.join(" "), other.join(" ")));
+        self.record_action(format!("{} | {} are partitioned from each other", one.join(" "), other.join(" ")));
         for (from, to) in one.iter().flat_map(|a| other.iter().flat_map(move |b| [(a, b), (b, a)])) {
             let (from, to) = self.direction(from, to);
             self.fabric.set_cut(from, to, true);
@@ -236,7 +236,7 @@ impl World {
     /// sends.
     #[track_caller]
     pub fn partition_one_way(&mut self, from: &[&str], to: &[&str]) {
-        self.note(format!("{} no longer receive from {}", to.join(" "), from.join(" ")));
+        self.record_action(format!("{} no longer receive from {}", to.join(" "), from.join(" ")));
         for (from, to) in from.iter().flat_map(|from| to.iter().map(move |to| (from, to))) {
             let (from, to) = self.direction(from, to);
             self.fabric.set_cut(from, to, true);
@@ -246,7 +246,7 @@ impl World {
     /// Cuts one direction: nothing from `from` reaches `to`, and `from` still receives what `to` sends.
     #[track_caller]
     pub fn cut(&mut self, from: &str, to: &str) {
-        self.note(format!("{to} no longer receives from {from}"));
+        self.record_action(format!("{to} no longer receives from {from}"));
         let (from, to) = self.direction(from, to);
         self.fabric.set_cut(from, to, true);
     }
@@ -255,7 +255,7 @@ impl World {
     /// closed its connection.
     #[track_caller]
     pub fn mend(&mut self, from: &str, to: &str) {
-        self.note(format!("{to} receives from {from} again"));
+        self.record_action(format!("{to} receives from {from} again"));
         let (from, to) = self.direction(from, to);
         self.fabric.set_cut(from, to, false);
     }
@@ -266,10 +266,10 @@ impl World {
     /// If the minimum exceeds the maximum.
     #[track_caller]
     pub fn slow_link(&mut self, from: &str, to: &str, bounds: Range<Duration>) {
-        self.note(format!("the latency from {from} to {to} is {bounds:?}"));
+        self.record_action(format!("the latency from {from} to {to} is {bounds:?}"));
         let (from, to) = self.direction(from, to);
-        let bounds = in_order(&bounds);
-        self.fabric.change(from, to, |route| route.slow_down(Some(bounds)));
+        let bounds = latency_bounds(&bounds);
+        self.fabric.update_route(from, to, |route| route.set_latency(Some(bounds)));
     }
 
     /// Drops this percentage of the datagrams from `from` to `to`. The same percentage of stream segments arrives late,
@@ -280,9 +280,9 @@ impl World {
     #[track_caller]
     pub fn lose(&mut self, from: &str, to: &str, percent: u8) {
         assert!(percent <= 100, "a percentage must be at most 100, not {percent}");
-        self.note(format!("{percent} % of the traffic from {from} to {to} is lost"));
+        self.record_action(format!("{percent} % of the traffic from {from} to {to} is lost"));
         let (from, to) = self.direction(from, to);
-        self.fabric.change(from, to, |route| route.lose(percent));
+        self.fabric.update_route(from, to, |route| route.set_loss(percent));
     }
 
     /// Delivers this percentage of the datagrams from `from` to `to` twice.
@@ -292,14 +292,14 @@ impl World {
     #[track_caller]
     pub fn repeat(&mut self, from: &str, to: &str, percent: u8) {
         assert!(percent <= 100, "a percentage must be at most 100, not {percent}");
-        self.note(format!("{percent} % of the traffic from {from} to {to} is duplicated"));
+        self.record_action(format!("{percent} % of the traffic from {from} to {to} is duplicated"));
         let (from, to) = self.direction(from, to);
-        self.fabric.change(from, to, |route| route.repeat(percent));
+        self.fabric.update_route(from, to, |route| route.set_duplication(percent));
     }
 
     /// Removes all network faults. Powered-off machines and paused processes are not affected.
     pub fn heal(&mut self) {
-        self.note("the network heals".to_owned());
+        self.record_action("the network heals".to_owned());
         self.fabric.heal();
     }
 
@@ -307,7 +307,7 @@ impl World {
     /// call makes the clock jump.
     #[track_caller]
     pub fn set_clock(&mut self, name: &str, ahead_ms: i64) {
-        self.note(format!("{name}'s clock is offset by {ahead_ms:+} ms"));
+        self.record_action(format!("{name}'s clock is offset by {ahead_ms:+} ms"));
         self.machine(name).set_clock(ahead_ms);
     }
 
@@ -315,7 +315,7 @@ impl World {
     /// is set, to any path. A crash may lose or tear data that the node had not synced.
     #[track_caller]
     pub fn set_disk_size(&mut self, name: &str, bytes: usize) {
-        self.note(format!("{name}'s disk has room for {bytes} bytes"));
+        self.record_action(format!("{name}'s disk has room for {bytes} bytes"));
         self.machine(name).disk().set_capacity(bytes);
     }
 
@@ -336,10 +336,10 @@ impl World {
     /// If the commands do not complete immediately, as reads always do.
     #[track_caller]
     pub fn read<T>(&self, name: &str, commands: impl AsyncFnOnce(ClusterPresence) -> T) -> T {
-        let Some(answer) = commands(self.presence(name)).now_or_never() else {
+        let Some(result) = commands(self.presence(name)).now_or_never() else {
             panic!("the commands on {name} did not complete immediately: use `on` instead of `read`");
         };
-        answer
+        result
     }
 
     /// Returns a handle to a node.
@@ -407,7 +407,7 @@ impl World {
     /// Waits until [`is_settled`](Self::is_settled), and returns how long that took.
     #[track_caller]
     pub fn settle(&mut self) -> Duration {
-        self.until("all nodes are Up, linked and converged", PATIENCE, Self::is_settled)
+        self.until("all nodes are Up, linked and converged", TIMEOUT, Self::is_settled)
     }
 
     /// Everything that was delivered so far.
@@ -417,17 +417,17 @@ impl World {
 
     #[track_caller]
     fn run_on<T: 'static>(&mut self, machine: &Machine, what: &str, job: impl Future<Output = T> + 'static) -> T {
-        let answer = Rc::new(RefCell::new(None));
-        let place = Rc::clone(&answer);
+        let output = Rc::new(RefCell::new(None));
+        let slot = Rc::clone(&output);
         let taken = machine.run(async move {
             let result = job.await;
-            *place.borrow_mut() = Some(result);
+            *slot.borrow_mut() = Some(result);
         });
         assert!(taken, "{} is not running", machine.name());
         let what = format!("{}: {what}", machine.name());
         let taken = RefCell::new(None);
-        self.until(&what, PATIENCE, |_| {
-            *taken.borrow_mut() = answer.take();
+        self.until(&what, TIMEOUT, |_| {
+            *taken.borrow_mut() = output.take();
             taken.borrow().is_some()
         });
         taken.into_inner().expect("the wait ends only once there is a result")
@@ -435,11 +435,11 @@ impl World {
 
     /// Whether a member is Up and is the incarnation that is currently running.
     fn is_present(&self, member: &Member, state: MemberState) -> bool {
-        state == MemberState::Up && self.runs(member)
+        state == MemberState::Up && self.is_running(member)
     }
 
     /// Whether this exact incarnation is running.
-    fn runs(&self, member: &Member) -> bool {
+    fn is_running(&self, member: &Member) -> bool {
         let machine = self.machines.iter().find(|machine| machine.ip() == member.addr.ip());
         machine.and_then(Machine::node).is_some_and(|node| node.me() == *member)
     }
@@ -476,11 +476,11 @@ impl World {
         if machine.is_started() {
             return false;
         }
-        self.note(format!("{} starts", machine.name()));
+        self.record_action(format!("{} starts", machine.name()));
         self.fabric.close_all(index);
         self.fabric.set_paused(index, false);
-        self.fabric.set_dark(index, false);
-        machine.want_process();
+        self.fabric.set_powered_off(index, false);
+        machine.request_start();
         self.sim.bounce(machine.ip());
         true
     }
@@ -491,7 +491,7 @@ impl World {
         if !machine.is_started() {
             return false;
         }
-        self.note(format!("{} crashes", machine.name()));
+        self.record_action(format!("{} crashes", machine.name()));
         self.end_process(index);
         true
     }
@@ -511,23 +511,23 @@ impl World {
         if !self.machines[index].is_started() {
             return false;
         }
-        self.note(format!("{} loses power", self.machines[index].name()));
-        self.fabric.set_dark(index, true);
+        self.record_action(format!("{} loses power", self.machines[index].name()));
+        self.fabric.set_powered_off(index, true);
         self.crash_machine(index)
     }
 
     /// Pauses or resumes a process. Returns whether its state changed.
     pub(super) fn set_paused(&mut self, index: usize, paused: bool) -> bool {
-        self.note(format!("{} {}", self.machines[index].name(), if paused { "is paused" } else { "resumes" }));
+        self.record_action(format!("{} {}", self.machines[index].name(), if paused { "is paused" } else { "resumes" }));
         self.fabric.set_paused(index, paused)
     }
 
     /// Records a scenario action for the failure report.
-    pub(super) fn note(&mut self, what: String) {
-        if self.done.len() == TOLD {
-            self.done.pop_front();
+    pub(super) fn record_action(&mut self, what: String) {
+        if self.recent_actions.len() == MAX_RECENT_ACTIONS {
+            self.recent_actions.pop_front();
         }
-        self.done.push_back((self.now(), what));
+        self.recent_actions.push_back((self.now(), what));
     }
 
     /// Writes one line that describes a machine and its node.
@@ -543,7 +543,7 @@ impl World {
         f.write_str(if self.is_ready(machine.name()) { "ready" } else { "not ready" })?;
         for (member, state) in node.members().current().iter().skip(1) {
             write!(f, ", {} {state:?}", member.node)?;
-            if !self.runs(member) {
+            if !self.is_running(member) {
                 f.write_str(" (a process that has ended)")?;
             }
         }
@@ -571,7 +571,7 @@ impl fmt::Debug for World {
             self.describe(f, index)?;
         }
         f.write_str("\nlast actions:")?;
-        for (at, what) in &self.done {
+        for (at, what) in &self.recent_actions {
             write!(f, "\n  {:>9.3} s  {what}", at.as_secs_f64())?;
         }
         Ok(())

@@ -5,13 +5,13 @@
 pub(crate) fn matches(pattern: &[u8], topic: &[u8]) -> bool {
     match (pattern, topic) {
         ([], []) => true,
-        ([b'*', rest @ ..], _) => (0..=topic.len()).any(|taken| matches(rest, &topic[taken..])),
+        ([b'*', rest @ ..], _) => (0..=topic.len()).any(|consumed| matches(rest, &topic[consumed..])),
         ([b'?', pattern @ ..], [_, topic @ ..]) => matches(pattern, topic),
         ([b'[', pattern @ ..], [byte, topic @ ..]) => {
             let Some(end) = pattern.iter().position(|of| *of == b']') else { return false };
             pattern[..end].contains(byte) && matches(&pattern[end + 1..], topic)
         }
-        ([is, pattern @ ..], [byte, topic @ ..]) => is == byte && matches(pattern, topic),
+        ([literal, pattern @ ..], [byte, topic @ ..]) => literal == byte && matches(pattern, topic),
         _ => false,
     }
 }

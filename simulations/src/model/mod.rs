@@ -2,8 +2,8 @@
 //! compare a cluster with these models, so they are written for clarity and share only the command parser with the code
 //! under test.
 
+pub(crate) mod commands;
+pub(crate) mod crdt;
 pub(crate) mod glob;
 pub(crate) mod redis;
 mod removal;
-pub(crate) mod rows;
-pub(crate) mod words;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use headcount::Command;
-use headcount_presence::integer::integer;
+use headcount_presence::integer::parse_integer;
 
 /// The key's value.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -46,12 +46,12 @@ impl Value {
     }
 
     fn increment(&mut self, by: i64) {
-        let former = match self {
+        let previous = match self {
             Self::Missing => None,
             Self::String(value) => Some(&*value),
             Self::Set(_) | Self::Hash(_) | Self::List(_) => return,
         };
-        if let Some(sum) = sum(former, by) {
+        if let Some(sum) = sum(previous, by) {
             *self = Self::String(sum);
         }
     }
@@ -88,7 +88,7 @@ impl Value {
 }
 
 /// Increments an integer in Redis's format. Returns `None` if the value is not an integer or the sum overflows.
-pub(crate) fn sum(former: Option<&Bytes>, by: i64) -> Option<Bytes> {
-    let former = former.map_or(Ok(0), |value| integer(value)).ok()?;
-    Some(former.checked_add(by)?.to_string().into())
+pub(crate) fn sum(previous: Option<&Bytes>, by: i64) -> Option<Bytes> {
+    let previous = previous.map_or(Ok(0), |value| parse_integer(value)).ok()?;
+    Some(previous.checked_add(by)?.to_string().into())
 }

@@ -4,7 +4,7 @@
 //! removes the targeted writes up to that number. It implicitly removes its own author's earlier writes. It can
 //! therefore remove a write that its author had already seen removed, which matters on nodes that lack the earlier
 //! removal. This applies to its own author's writes, and to writes that precede one that was present. Other writes that
-//! were already removed are left to the earlier removal. [`super::rows`] determines which of the writes that a node
+//! were already removed are left to the earlier removal. [`super::crdt`] determines which of the writes that a node
 //! knows are present.
 
 use std::collections::BTreeMap;
@@ -13,123 +13,127 @@ use bytes::Bytes;
 use headcount::Command;
 use headcount_cluster::Origin;
 
-use super::rows::{Known, Operation, Write};
+use super::crdt::{Certainty, Operation, Write};
 
 /// A write that an operation targets, as seen by the operation's author.
-struct Named {
-    at: usize,
+struct TargetedWrite {
+    index: usize,
     author: Origin,
     number: u64,
     /// Whether the author had observed it.
-    seen: Known,
+    seen: Certainty,
     /// Whether it was present on the author's node.
-    there: Known,
+    present: Certainty,
 }
 
 /// Returns the writes that an operation removes, and whether it had observed each. `writes` must already record the
 /// removals of earlier operations.
-pub(super) fn taken_away(
+pub(super) fn removed_writes(
     operations: &[Operation],
     writes: &[Write],
-    of_name: &BTreeMap<Bytes, Vec<usize>>,
+    by_name: &BTreeMap<Bytes, Vec<usize>>,
     index: usize,
-) -> Vec<(usize, Known)> {
+) -> Vec<(usize, Certainty)> {
     let remover = &operations[index];
-    let named = named(operations, writes, of_name, index);
-    let mut last_there: BTreeMap<(Origin, Known), u64> = BTreeMap::new();
-    for one in &named {
-        let last = last_there.entry((one.author, one.there)).or_default();
-        *last = one.number.max(*last);
+    let targeted = targets(operations, writes, by_name, index);
+    let mut last_present: BTreeMap<(Origin, Certainty), u64> = BTreeMap::new();
+    for target in &targeted {
+        let last = last_present.entry((target.author, target.present)).or_default();
+        *last = target.number.max(*last);
     }
-    let is_up_to = |one: &Named, there| last_there.get(&(one.author, there)).is_some_and(|last| one.number <= *last);
-    let covers = |one: &Named| {
-        if one.author == remover.author || is_up_to(one, Known::Yes) {
-            Known::Yes
-        } else if is_up_to(one, Known::Maybe) {
-            Known::Maybe
+    let is_up_to = |target: &TargetedWrite, present| {
+        last_present.get(&(target.author, present)).is_some_and(|last| target.number <= *last)
+    };
+    let covers = |target: &TargetedWrite| {
+        if target.author == remover.author || is_up_to(target, Certainty::Yes) {
+            Certainty::Yes
+        } else if is_up_to(target, Certainty::Maybe) {
+            Certainty::Maybe
         } else {
-            Known::No
+            Certainty::No
         }
     };
-    named
+    targeted
         .iter()
-        .map(|one| (one.at, one.seen.min(covers(one))))
-        .filter(|(at, seen)| *seen != Known::No && !has_taken(operations, &writes[*at], remover))
+        .map(|target| (target.index, target.seen.min(covers(target))))
+        .filter(|(at, seen)| *seen != Certainty::No && !already_removed(operations, &writes[*at], remover))
         .collect()
 }
 
 /// Returns the writes that an operation targets. Some commands target only the names that are present.
-fn named(
+fn targets(
     operations: &[Operation],
     writes: &[Write],
-    of_name: &BTreeMap<Bytes, Vec<usize>>,
+    by_name: &BTreeMap<Bytes, Vec<usize>>,
     index: usize,
-) -> Vec<Named> {
+) -> Vec<TargetedWrite> {
     let remover = &operations[index];
     let as_seen = |at: usize| {
         let (write, by) = (&writes[at], &operations[writes[at].operation]);
-        let seen = if write.operation == index { Known::No } else { remover.had_seen(by) };
-        let there = match seen {
-            Known::No => Known::No,
-            Known::Maybe | Known::Yes => seen.min(seen_taken(operations, write, remover).opposite()),
+        let seen = if write.operation == index { Certainty::No } else { remover.had_seen(by) };
+        let present = match seen {
+            Certainty::No => Certainty::No,
+            Certainty::Maybe | Certainty::Yes => seen.min(saw_removal(operations, write, remover).negate()),
         };
-        Named { at, author: by.author, number: by.numbers.1, seen, there }
+        TargetedWrite { index: at, author: by.author, number: by.numbers.1, seen, present }
     };
-    let under = |name: &Bytes| of_name.get(name).into_iter().flatten().map(|at| as_seen(*at));
-    match taken(&remover.command) {
-        Taken::Nothing => Vec::new(),
-        Taken::All => (0..writes.len()).map(as_seen).collect(),
-        Taken::Names(names) => names.iter().flat_map(under).collect(),
-        Taken::Found(names) => names.iter().flat_map(|name| if_found(under(name).collect())).collect(),
+    let under = |name: &Bytes| by_name.get(name).into_iter().flatten().map(|at| as_seen(*at));
+    match removal_scope(&remover.command) {
+        RemovalScope::Nothing => Vec::new(),
+        RemovalScope::All => (0..writes.len()).map(as_seen).collect(),
+        RemovalScope::Names(names) => names.iter().flat_map(under).collect(),
+        RemovalScope::PresentNames(names) => {
+            names.iter().flat_map(|name| only_if_present(under(name).collect())).collect()
+        }
     }
 }
 
 /// Limits the writes under one name to the case in which at least one of them is present.
-fn if_found(mut under: Vec<Named>) -> Vec<Named> {
-    let is_found = under.iter().map(|one| one.there).max().unwrap_or(Known::No);
-    for one in &mut under {
-        one.seen = one.seen.min(is_found);
+fn only_if_present(mut under: Vec<TargetedWrite>) -> Vec<TargetedWrite> {
+    let is_found = under.iter().map(|target| target.present).max().unwrap_or(Certainty::No);
+    for target in &mut under {
+        target.seen = target.seen.min(is_found);
     }
     under
 }
 
 /// Whether an operation's author had observed the removal of a write.
-pub(super) fn seen_taken(operations: &[Operation], write: &Write, by: &Operation) -> Known {
-    let takers = write.taken_by.iter().map(|(taker, seen)| by.had_seen(&operations[*taker]).min(*seen));
-    takers.max().unwrap_or(Known::No)
+pub(super) fn saw_removal(operations: &[Operation], write: &Write, by: &Operation) -> Certainty {
+    let removers = write.removed_by.iter().map(|(remover, seen)| by.had_seen(&operations[*remover]).min(*seen));
+    removers.max().unwrap_or(Certainty::No)
 }
 
 /// Whether the operation's author had removed the write earlier. Any node that has the operation also has that removal.
-fn has_taken(operations: &[Operation], write: &Write, by: &Operation) -> bool {
-    let is_his = |taker: &Operation| taker.author == by.author && by.had_seen(taker) == Known::Yes;
-    write.taken_by.iter().any(|(taker, seen)| *seen == Known::Yes && is_his(&operations[*taker]))
+fn already_removed(operations: &[Operation], write: &Write, by: &Operation) -> bool {
+    let is_own = |remover: &Operation| remover.author == by.author && by.had_seen(remover) == Certainty::Yes;
+    write.removed_by.iter().any(|(remover, seen)| *seen == Certainty::Yes && is_own(&operations[*remover]))
 }
 
 /// What a command removes, as far as it has observed it.
-enum Taken {
+enum RemovalScope {
     Nothing,
     /// The writes under these names.
     Names(Vec<Bytes>),
     /// The writes under those of these names that are present.
-    Found(Vec<Bytes>),
+    PresentNames(Vec<Bytes>),
     All,
 }
 
-fn taken(command: &Command) -> Taken {
+fn removal_scope(command: &Command) -> RemovalScope {
     match command {
-        Command::Del { .. } | Command::Set { .. } => Taken::All,
-        Command::Srem { members, .. } => Taken::Found(members.clone()),
-        Command::Hdel { fields, .. } => Taken::Found(fields.clone()),
-        Command::Hset { pairs, .. } => Taken::Names(pairs.iter().map(|(field, _)| field.clone()).collect()),
-        _ => Taken::Nothing,
+        Command::Del { .. } | Command::Set { .. } => RemovalScope::All,
+        Command::Srem { members, .. } => RemovalScope::PresentNames(members.clone()),
+        Command::Hdel { fields, .. } => RemovalScope::PresentNames(fields.clone()),
+        Command::Hset { pairs, .. } => RemovalScope::Names(pairs.iter().map(|(field, _)| field.clone()).collect()),
+        _ => RemovalScope::Nothing,
     }
 }
 
 /// Whether a command removes the writes that it has observed under a name.
-pub(super) fn takes(command: &Command, name: &Bytes) -> bool {
-    match taken(command) {
-        Taken::Nothing => false,
-        Taken::Names(names) | Taken::Found(names) => names.contains(name),
-        Taken::All => true,
+pub(super) fn removes_name(command: &Command, name: &Bytes) -> bool {
+    match removal_scope(command) {
+        RemovalScope::Nothing => false,
+        RemovalScope::Names(names) | RemovalScope::PresentNames(names) => names.contains(name),
+        RemovalScope::All => true,
     }
 }

@@ -5,16 +5,20 @@
 //! the end of the fault phase. The runner then heals any remaining faults, so every history ends with a quiescent phase
 //! in which the cluster must settle. [`Plan::check`] validates a plan from an external source.
 
-mod ask;
 mod fault;
+mod request;
 mod settings;
-mod soundness;
+mod validation;
 
 use serde::{Deserialize, Serialize};
 
-pub use ask::{Ask, Via};
 pub use fault::{Fault, FaultKind};
+pub use request::{ClientRequest, HandleKind};
 pub use settings::{HomeRequires, Settings};
+
+// Names used by releases up to 0.1.2.
+#[doc(hidden)]
+pub use self::{ClientRequest as Ask, HandleKind as Via};
 
 /// The nodes of a run, and everything that happens to them.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -38,7 +42,7 @@ pub struct Plan {
 
 impl Plan {
     /// When, in the quiescent phase, pending requests are cancelled and every node receives the final requests.
-    pub(crate) fn calm_asks_at(&self) -> u64 {
+    pub(crate) fn final_requests_at(&self) -> u64 {
         self.storm_ms + self.calm_ms / 2
     }
 }
@@ -66,7 +70,7 @@ pub enum Event {
         /// The node.
         node: usize,
         /// The request.
-        ask: Ask,
+        ask: ClientRequest,
     },
 }
 

@@ -11,9 +11,9 @@
 //! call in flight would keep the session alive). If a client moves to another node or its process dies, its
 //! subscriptions and its session end.
 
-mod calm;
 mod client;
-mod sight;
+mod final_requests;
+mod sampling;
 mod watcher;
 
 use std::cell::RefCell;
@@ -24,41 +24,43 @@ use std::time::Duration;
 
 use headcount_cluster::Origin;
 
-use self::client::{Client, Notebook};
-use self::sight::Keys;
-use crate::history::{Asked, BEFORE_THE_END_MS, End, History, Process, Readied, Sample, Seen};
-use crate::plan::{Ask, Event, Fault, FaultKind, Plan};
-use crate::stage::{Look, Stage};
+use self::client::{Client, Recorder};
+use self::sampling::PlanKeys;
+use crate::history::{
+    FINAL_SAMPLE_LEAD_MS, History, NodeSample, Process, ProcessEnd, ReadyRecord, RequestRecord, Sample,
+};
+use crate::plan::{ClientRequest, Event, Fault, FaultKind, Plan};
+use crate::stage::{NodeProbe, Stage};
 
 /// The sampling interval during the fault phase.
-const LOOK_EVERY_MS: u64 = 1_000;
+const SAMPLE_INTERVAL_MS: u64 = 1_000;
 
 /// Runs a plan to the end of its quiescent phase, and returns the history.
 pub fn play(plan: &Plan, stage: &mut dyn Stage) -> History {
-    let mut player = Player::new(plan, stage);
+    let mut runner = Runner::new(plan, stage);
     for step in &plan.steps {
-        player.pass_until(step.at_ms);
+        runner.advance_to(step.at_ms);
         match &step.event {
-            Event::Fault(fault) => player.fault(fault),
-            Event::Ask { client, node, ask } => player.ask(*client, *node, ask),
+            Event::Fault(fault) => runner.inject(fault),
+            Event::Ask { client, node, ask: request } => runner.send(*client, *node, request),
         }
     }
-    player.pass_until(plan.storm_ms);
-    player.calm();
-    player.finish()
+    runner.advance_to(plan.storm_ms);
+    runner.quiesce();
+    runner.finish()
 }
 
-struct Player<'a> {
+struct Runner<'a> {
     plan: &'a Plan,
     stage: &'a mut dyn Stage,
-    keys: Keys,
+    keys: PlanKeys,
     clients: BTreeMap<u32, Client>,
-    notes: Rc<RefCell<Notebook>>,
+    recorder: Rc<RefCell<Recorder>>,
     running: Vec<Option<Running>>,
     processes: Vec<Process>,
     samples: Vec<Sample>,
-    next_look: u64,
-    look_every: u64,
+    next_sample_at: u64,
+    sample_interval: u64,
 }
 
 /// A running process, and whether the plan has asked it to leave.
@@ -67,37 +69,37 @@ struct Running {
     leaving: bool,
 }
 
-impl<'a> Player<'a> {
+impl<'a> Runner<'a> {
     fn new(plan: &'a Plan, stage: &'a mut dyn Stage) -> Self {
         Self {
             plan,
             stage,
-            keys: Keys::of(plan),
+            keys: PlanKeys::of(plan),
             clients: BTreeMap::new(),
-            notes: Rc::default(),
+            recorder: Rc::default(),
             running: (0..plan.nodes).map(|_| None).collect(),
             processes: Vec::new(),
             samples: Vec::new(),
-            next_look: 0,
-            look_every: LOOK_EVERY_MS,
+            next_sample_at: 0,
+            sample_interval: SAMPLE_INTERVAL_MS,
         }
     }
 
     /// Advances time, taking each sample that is due.
-    fn pass_until(&mut self, at_ms: u64) {
-        while self.next_look <= at_ms {
-            self.stage.advance_to(self.next_look);
-            self.next_look += self.look_every;
-            self.look();
+    fn advance_to(&mut self, at_ms: u64) {
+        while self.next_sample_at <= at_ms {
+            self.stage.advance_to(self.next_sample_at);
+            self.next_sample_at += self.sample_interval;
+            self.sample();
         }
         self.stage.advance_to(at_ms);
-        self.note_processes();
+        self.record_processes();
     }
 
-    fn fault(&mut self, fault: &Fault) {
+    fn inject(&mut self, fault: &Fault) {
         // Sample before a node dies, to record its last write. No peer can have more of its operations than that.
         if let Fault::Crash { .. } | Fault::PowerOff { .. } = fault {
-            self.look();
+            self.sample();
         }
         if let Fault::Leave { node } = fault
             && let Some(running) = &mut self.running[*node]
@@ -105,88 +107,91 @@ impl<'a> Player<'a> {
             running.leaving = true;
         }
         self.stage.inject(fault);
-        self.look();
+        self.sample();
     }
 
-    fn ask(&mut self, number: u32, node: usize, ask: &Ask) {
-        let Some(look) = self.stage.look(node) else {
+    fn send(&mut self, id: u32, node: usize, request: &ClientRequest) {
+        let Some(probe) = self.stage.look(node) else {
             let at = self.stage.now_ms();
-            self.notes.borrow_mut().asked.push(Asked::of_nobody(number, node, ask, at));
+            self.recorder.borrow_mut().requests.push(RequestRecord::of_nobody(id, node, request, at));
             return;
         };
-        let seated = self.clients.get(&number).is_some_and(|client| client.sits_at(node, &look));
-        if !seated {
-            let client = Client::new(number, node, &look, self.stage.clock(), Rc::clone(&self.notes));
-            if let Some(mut former) = self.clients.insert(number, client) {
-                former.leave(self.stage);
+        let is_attached = self.clients.get(&id).is_some_and(|client| client.is_attached_to(node, &probe));
+        if !is_attached {
+            let client = Client::new(id, node, &probe, self.stage.clock(), Rc::clone(&self.recorder));
+            if let Some(mut previous) = self.clients.insert(id, client) {
+                previous.disconnect(self.stage);
             }
         }
-        let client = self.clients.get_mut(&number).expect("the client was just attached");
-        client.ask(ask, &look, self.stage);
+        let client = self.clients.get_mut(&id).expect("the client was just attached");
+        client.send(request, &probe, self.stage);
     }
 
     /// Ends the fault phase and runs the quiescent phase.
-    fn calm(&mut self) {
+    fn quiesce(&mut self) {
         self.stage.heal();
         for node in 0..self.plan.nodes {
-            if self.stage.origin(node).is_none() && !self.is_without_power(node) {
+            if self.stage.origin(node).is_none() && !self.is_powered_off(node) {
                 self.stage.inject(&Fault::Start { node });
             }
         }
         for client in self.clients.values_mut() {
-            client.listen();
+            client.resume_reading();
         }
-        self.look();
+        self.sample();
         let begin = self.plan.storm_ms;
-        self.look_every = self.plan.settings.gossip_ms.max(1);
-        self.next_look = begin + self.look_every;
-        let asks_at = self.plan.calm_asks_at();
-        self.pass_until(asks_at);
+        self.sample_interval = self.plan.settings.gossip_ms.max(1);
+        self.next_sample_at = begin + self.sample_interval;
+        let requests_at = self.plan.final_requests_at();
+        self.advance_to(requests_at);
         for client in self.clients.values_mut() {
-            client.give_up();
+            client.cancel_pending();
         }
-        self.ask_in_the_calm(asks_at);
-        self.pass_until((begin + self.plan.calm_ms).saturating_sub(BEFORE_THE_END_MS));
-        self.look_at_all();
-        self.pass_until(begin + self.plan.calm_ms);
-        self.look_at_all();
+        self.send_final_requests(requests_at);
+        self.advance_to((begin + self.plan.calm_ms).saturating_sub(FINAL_SAMPLE_LEAD_MS));
+        self.sample_all_keys();
+        self.advance_to(begin + self.plan.calm_ms);
+        self.sample_all_keys();
     }
 
     /// Sends the final requests to every running node.
-    fn ask_in_the_calm(&mut self, begin: u64) {
-        let of_node =
-            |node| calm::questions(node).into_iter().map(move |(after, client, ask)| (after, node, client, ask));
-        let mut questions: Vec<_> = (0..self.plan.nodes).flat_map(of_node).collect();
-        questions.sort_by_key(|(after, ..)| *after);
-        for (after, node, client, ask) in questions {
-            self.pass_until(begin + after);
+    fn send_final_requests(&mut self, begin: u64) {
+        let of_node = |node| {
+            final_requests::for_node(node)
+                .into_iter()
+                .map(move |(delay_ms, client, request)| (delay_ms, node, client, request))
+        };
+        let mut requests: Vec<_> = (0..self.plan.nodes).flat_map(of_node).collect();
+        requests.sort_by_key(|(delay_ms, ..)| *delay_ms);
+        for (delay_ms, node, client, request) in requests {
+            self.advance_to(begin + delay_ms);
             if self.stage.origin(node).is_some() {
-                self.ask(client, node, &ask);
+                self.send(client, node, &request);
             }
         }
     }
 
     /// Whether the plan powered the node off and did not start it again.
-    fn is_without_power(&self, node: usize) -> bool {
+    fn is_powered_off(&self, node: usize) -> bool {
         let (off, on) = (Fault::PowerOff { node }, Fault::Start { node });
         let deaths = self.plan.faults().map(|(_, fault)| *fault).filter(|fault| *fault == off || *fault == on);
         deaths.last() == Some(off)
     }
 
-    fn look(&mut self) {
-        self.look_with(|look, keys, before| sight::see(look, &keys.owned, before));
+    fn sample(&mut self) {
+        self.sample_with(|probe, keys, before| sampling::sample_node(probe, &keys.owned, before));
     }
 
-    fn look_at_all(&mut self) {
+    fn sample_all_keys(&mut self) {
         // Reuse nothing from the previous sample.
-        self.look_with(|look, keys, _| sight::see_all(look, keys));
+        self.sample_with(|probe, keys, _| sampling::sample_node_fully(probe, keys));
     }
 
-    fn look_with(&mut self, see: impl Fn(&Look, &Keys, Option<&Seen>) -> Seen) {
-        self.note_processes();
+    fn sample_with(&mut self, sample_node: impl Fn(&NodeProbe, &PlanKeys, Option<&NodeSample>) -> NodeSample) {
+        self.record_processes();
         let before = |node: usize| self.samples.last()?.nodes[node].as_ref();
         let nodes = (0..self.plan.nodes)
-            .map(|node| self.stage.look(node).map(|look| see(&look, &self.keys, before(node))))
+            .map(|node| self.stage.look(node).map(|probe| sample_node(&probe, &self.keys, before(node))))
             .collect();
         let broken_snapshots = self.stage.occurred().get(&FaultKind::BreakSnapshot).copied().unwrap_or_default();
         let (at, carried) = (self.stage.now_ms(), self.stage.carried());
@@ -194,61 +199,62 @@ impl<'a> Player<'a> {
     }
 
     /// Records the processes that have started or ended.
-    fn note_processes(&mut self) {
+    fn record_processes(&mut self) {
         let now = self.stage.now_ms();
         let mut has_changed = false;
         for node in 0..self.plan.nodes {
-            let present = self.stage.origin(node);
-            let former = self.running[node].as_ref().map(|running| self.processes[running.process].origin);
-            if present == former {
+            let current = self.stage.origin(node);
+            let previous = self.running[node].as_ref().map(|running| self.processes[running.process].origin);
+            if current == previous {
                 continue;
             }
             has_changed = true;
             if let Some(running) = self.running[node].take() {
-                let end = match (running.leaving, present.is_some()) {
-                    (true, _) => End::Left,
-                    (false, true) => End::Reincarnated,
-                    (false, false) => End::Died,
+                let end = match (running.leaving, current.is_some()) {
+                    (true, _) => ProcessEnd::Left,
+                    (false, true) => ProcessEnd::Reincarnated,
+                    (false, false) => ProcessEnd::Died,
                 };
                 self.processes[running.process].until = Some((now, end));
             }
-            if let Some(origin) = present {
-                self.begin(node, origin, now);
+            if let Some(origin) = current {
+                self.record_start(node, origin, now);
             }
         }
         if has_changed {
-            let looks = (0..self.plan.nodes).filter_map(|node| self.stage.look(node));
-            self.notes.borrow_mut().running = looks.map(|look| Arc::clone(look.presence.shared())).collect();
+            let probes = (0..self.plan.nodes).filter_map(|node| self.stage.look(node));
+            self.recorder.borrow_mut().running = probes.map(|probe| Arc::clone(probe.presence.shared())).collect();
         }
     }
 
-    fn begin(&mut self, node: usize, origin: Origin, from: u64) {
+    fn record_start(&mut self, node: usize, origin: Origin, from: u64) {
         self.running[node] = Some(Running { process: self.processes.len(), leaving: false });
         self.processes.push(Process { node, origin, from, until: None });
-        self.note_when_ready(node);
+        self.record_when_ready(node);
     }
 
     /// Records a process's version vector at the moment when it becomes ready.
-    fn note_when_ready(&mut self, node: usize) {
-        let Some(look) = self.stage.look(node) else { return };
-        let (shared, clock, notes) = (Arc::clone(look.presence.shared()), self.stage.clock(), Rc::clone(&self.notes));
+    fn record_when_ready(&mut self, node: usize) {
+        let Some(probe) = self.stage.look(node) else { return };
+        let (shared, clock, recorder) =
+            (Arc::clone(probe.presence.shared()), self.stage.clock(), Rc::clone(&self.recorder));
         let job = async move {
             shared.wait_until(Duration::MAX, |state| state.ready().is_some()).await;
-            let (origin, knew) = shared.read(|state, _| (state.origin(), sight::known(state)));
-            notes.borrow_mut().readied.push(Readied { origin, at: clock(), knew });
+            let (origin, knew) = shared.read(|state, _| (state.origin(), sampling::full_vector(state)));
+            recorder.borrow_mut().ready.push(ReadyRecord { origin, at: clock(), knew });
         };
         self.stage.run(node, Box::pin(job));
     }
 
     fn finish(self) -> History {
-        let notes = self.notes.take();
+        let recorder = self.recorder.take();
         History {
             plan: self.plan.clone(),
-            asked: notes.asked,
-            heard: notes.heard,
-            copied: notes.copied,
+            asked: recorder.requests,
+            heard: recorder.received,
+            copied: recorder.copies,
             processes: self.processes,
-            readied: notes.readied,
+            readied: recorder.ready,
             samples: self.samples,
             calm_at: self.plan.storm_ms,
             occurred: self.stage.occurred(),

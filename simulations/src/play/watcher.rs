@@ -11,16 +11,16 @@ use std::rc::Rc;
 use bytes::Bytes;
 use headcount::{Change, ChangeKind, Diff, PresenceDiffs, PresenceRef, Type, Watch, WatchEvent};
 
-use super::client::{Clock, Ears, Notebook};
-use crate::history::{Copied, Shown};
+use super::client::{Clock, ReadGate, Recorder};
+use crate::history::{KeyContents, WatchedCopy};
 
 /// Applies notifications to one copy and records the result.
 pub(super) struct Watcher {
     /// Its index among the recorded copies.
     index: usize,
-    ears: Rc<Ears>,
+    gate: Rc<ReadGate>,
     clock: Clock,
-    notes: Rc<RefCell<Notebook>>,
+    recorder: Rc<RefCell<Recorder>>,
 }
 
 /// The type and name of an entry. Hash fields and set members have a name, and a string has none.
@@ -35,86 +35,86 @@ struct Slots {
 }
 
 impl Watcher {
-    pub(super) fn new(copied: Copied, ears: Rc<Ears>, clock: Clock, notes: Rc<RefCell<Notebook>>) -> Self {
+    pub(super) fn new(copy: WatchedCopy, gate: Rc<ReadGate>, clock: Clock, recorder: Rc<RefCell<Recorder>>) -> Self {
         let index = {
-            let mut notes = notes.borrow_mut();
-            notes.copied.push(copied);
-            notes.copied.len() - 1
+            let mut recorder = recorder.borrow_mut();
+            recorder.copies.push(copy);
+            recorder.copies.len() - 1
         };
-        Self { index, ears, clock, notes }
+        Self { index, gate, clock, recorder }
     }
 
     /// Watches a key.
     pub(super) async fn watch(self, mut watch: Watch) {
-        let mut slots = self.begin(&mut watch);
+        let mut slots = self.load_current(&mut watch);
         while let Some(event) = watch.recv().await {
             match event {
                 WatchEvent::Change(change) => self.apply(&mut slots, &change),
                 WatchEvent::Gap { .. } => {
-                    self.notes.borrow_mut().copied[self.index].gaps += 1;
-                    slots = self.begin(&mut watch);
+                    self.recorder.borrow_mut().copies[self.index].gaps += 1;
+                    slots = self.load_current(&mut watch);
                 }
-                other => self.note_misfit(|| format!("{other:?} is unknown")),
+                other => self.record_mismatch(|| format!("{other:?} is unknown")),
             }
-            self.note(slots.shown());
-            self.ears.opened().await;
+            self.record(slots.contents());
+            self.gate.wait_until_open().await;
         }
     }
 
-    fn begin(&self, watch: &mut Watch) -> Slots {
+    fn load_current(&self, watch: &mut Watch) -> Slots {
         let mut slots = Slots::default();
         for change in watch.current().unwrap_or_default() {
             self.apply(&mut slots, &change);
         }
-        self.note(slots.shown());
+        self.record(slots.contents());
         slots
     }
 
     fn apply(&self, slots: &mut Slots, change: &Change) {
         if !slots.apply(change) {
-            self.note_misfit(|| format!("{change:?} is inconsistent with {:?}", slots.shown()));
+            self.record_mismatch(|| format!("{change:?} is inconsistent with {:?}", slots.contents()));
         }
     }
 
     /// Watches a topic's presences.
-    pub(super) async fn follow(self, mut diffs: PresenceDiffs) {
+    pub(super) async fn watch_presences(self, mut diffs: PresenceDiffs) {
         let mut present: BTreeMap<(Bytes, PresenceRef), Bytes> = BTreeMap::new();
         while let Some(diff) = diffs.recv().await {
             if !apply(&mut present, &diff) {
-                self.note_misfit(|| format!("{diff:?} is inconsistent with {present:?}"));
+                self.record_mismatch(|| format!("{diff:?} is inconsistent with {present:?}"));
             }
             let fields = present.iter().map(|((key, reference), meta)| {
                 (Bytes::from([reference.to_string().as_bytes(), key].concat()), meta.clone())
             });
-            self.note(Slots::hash(fields.collect()));
-            self.ears.opened().await;
+            self.record(Slots::hash(fields.collect()));
+            self.gate.wait_until_open().await;
         }
     }
 
-    fn note(&self, known: Shown) {
-        self.notes.borrow_mut().copied[self.index].known = known;
+    fn record(&self, known: KeyContents) {
+        self.recorder.borrow_mut().copies[self.index].known = known;
     }
 
-    fn note_misfit(&self, words: impl FnOnce() -> String) {
+    fn record_mismatch(&self, describe: impl FnOnce() -> String) {
         let now = (self.clock)();
-        self.notes.borrow_mut().copied[self.index].misfit.get_or_insert_with(|| (now, words()));
+        self.recorder.borrow_mut().copies[self.index].misfit.get_or_insert_with(|| (now, describe()));
     }
 }
 
 /// Applies a presence diff. Returns whether every leaving session was present and every joining session was absent.
 fn apply(present: &mut BTreeMap<(Bytes, PresenceRef), Bytes>, diff: &Diff) -> bool {
-    let mut fits = true;
+    let mut is_consistent = true;
     for (key, sessions) in &diff.leaves {
         for session in sessions {
-            fits &= present.remove(&(key.clone(), session.reference)).as_ref() == Some(&session.meta);
+            is_consistent &= present.remove(&(key.clone(), session.reference)).as_ref() == Some(&session.meta);
         }
     }
     for (key, sessions) in &diff.joins {
         for session in sessions {
-            fits &= present.insert((key.clone(), session.reference), session.meta.clone()).is_none();
+            is_consistent &= present.insert((key.clone(), session.reference), session.meta.clone()).is_none();
         }
     }
-    fits
+    is_consistent
 }
 
 impl Slots {
@@ -131,14 +131,18 @@ impl Slots {
             ChangeKind::Added => self.values.insert(slot, Bytes::new()).is_none(),
             ChangeKind::Removed | ChangeKind::Expired if change.shape == Type::List => {
                 let count = self.elements.entry(value(&change.old)).or_default();
-                let was_there = *count > 0;
+                let was_present = *count > 0;
                 *count = count.saturating_sub(1);
                 self.elements.retain(|_, count| *count > 0);
-                was_there
+                was_present
             }
             ChangeKind::Removed | ChangeKind::Expired => {
-                let former = self.values.remove(&slot);
-                if change.shape == Type::Set { former.is_some() } else { former.is_some() && former == change.old }
+                let previous = self.values.remove(&slot);
+                if change.shape == Type::Set {
+                    previous.is_some()
+                } else {
+                    previous.is_some() && previous == change.old
+                }
             }
             ChangeKind::Deadline => true,
             _ => false,
@@ -146,25 +150,25 @@ impl Slots {
     }
 
     /// The contents as a reader would see them, except that list elements are sorted by their bytes.
-    fn shown(&self) -> Shown {
+    fn contents(&self) -> KeyContents {
         let of = |shape: Type| {
             let slots = self.values.iter().filter(move |((of, _), _)| *of == shape);
             slots.map(|((_, name), value)| (name.clone().unwrap_or_default(), value.clone()))
         };
         if let Some((_, value)) = of(Type::String).next() {
-            return Shown::Value(value);
+            return KeyContents::Value(value);
         }
         let members: Vec<Bytes> = of(Type::Set).map(|(member, _)| member).collect();
         if !members.is_empty() {
-            return Shown::Set(members);
+            return KeyContents::Set(members);
         }
         let elements = self.elements.iter().flat_map(|(element, count)| std::iter::repeat_n(element.clone(), *count));
         let elements: Vec<Bytes> = elements.collect();
-        if elements.is_empty() { Self::hash(of(Type::Hash).collect()) } else { Shown::List(elements) }
+        if elements.is_empty() { Self::hash(of(Type::Hash).collect()) } else { KeyContents::List(elements) }
     }
 
-    fn hash(mut fields: Vec<(Bytes, Bytes)>) -> Shown {
+    fn hash(mut fields: Vec<(Bytes, Bytes)>) -> KeyContents {
         fields.sort();
-        if fields.is_empty() { Shown::Missing } else { Shown::Hash(fields) }
+        if fields.is_empty() { KeyContents::Missing } else { KeyContents::Hash(fields) }
     }
 }

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use super::open_svg;
 use super::page::escape;
-use crate::history::{History, Sample, Shown};
+use crate::history::{History, KeyContents, Sample};
 
 const WIDTH: f64 = 1000.0;
 const HEIGHT: f64 = 220.0;
@@ -14,7 +14,7 @@ const BOTTOM: f64 = 24.0;
 const COLOURS: [&str; 5] = ["--a", "--b", "--c", "--d", "--e"];
 
 /// A named data series.
-struct Line {
+struct Series {
     name: String,
     points: Vec<(f64, f64)>,
 }
@@ -30,39 +30,39 @@ pub(super) fn convergence(history: &History) -> String {
         }
         (seconds(sample), (sample.at - agreed_at) as f64 / 1000.0)
     });
-    let line = Line { name: "seconds since all nodes agreed".to_owned(), points: points.collect() };
+    let line = Series { name: "seconds since all nodes agreed".to_owned(), points: points.collect() };
     plot("convergence delay", &[line])
 }
 
 /// Plots how many entries each node shows under the keys that hold ephemeral entries.
-pub(super) fn owned_rows(history: &History) -> String {
-    let lines: Vec<Line> = (0..history.plan.nodes)
+pub(super) fn owned_entries(history: &History) -> String {
+    let lines: Vec<Series> = (0..history.plan.nodes)
         .map(|node| {
             let points = history.samples.iter().filter_map(|sample| {
                 let seen = sample.nodes.get(node)?.as_ref()?;
                 let keys = seen.keys.iter().filter(|(key, _)| key.starts_with("own:"));
-                Some((seconds(sample), keys.map(|(_, shown)| rows(shown)).sum::<usize>() as f64))
+                Some((seconds(sample), keys.map(|(_, contents)| entry_count(contents)).sum::<usize>() as f64))
             });
-            Line { name: format!("n{node}"), points: points.collect() }
+            Series { name: format!("n{node}"), points: points.collect() }
         })
         .collect();
     plot("ephemeral entries by node", &lines)
 }
 
 /// Plots gossip and link traffic, in bytes per second.
-pub(super) fn bytes(history: &History) -> String {
+pub(super) fn traffic(history: &History) -> String {
     let rate = |of: fn(&Sample) -> u64| {
         let pairs = history.samples.windows(2).filter(|pair| pair[1].at > pair[0].at);
         pairs
             .map(|pair| {
-                let passed = of(&pair[1]).saturating_sub(of(&pair[0])) as f64;
-                (seconds(&pair[1]), passed * 1000.0 / (pair[1].at - pair[0].at) as f64)
+                let delta = of(&pair[1]).saturating_sub(of(&pair[0])) as f64;
+                (seconds(&pair[1]), delta * 1000.0 / (pair[1].at - pair[0].at) as f64)
             })
             .collect()
     };
     let lines = [
-        Line { name: "links, bytes per second".to_owned(), points: rate(|sample| sample.carried.frame_bytes) },
-        Line { name: "gossip, bytes per second".to_owned(), points: rate(|sample| sample.carried.datagram_bytes) },
+        Series { name: "links, bytes per second".to_owned(), points: rate(|sample| sample.carried.frame_bytes) },
+        Series { name: "gossip, bytes per second".to_owned(), points: rate(|sample| sample.carried.datagram_bytes) },
     ];
     let carried = &history.carried;
     let sum = format!(
@@ -75,7 +75,7 @@ pub(super) fn bytes(history: &History) -> String {
 /// Plots values against the number of nodes, on logarithmic axes.
 pub(super) fn growth(points: &[(f64, f64)]) -> String {
     let logs = |(x, y): &(f64, f64)| (x.max(1e-9).log10(), y.max(1e-9).log10());
-    let line = Line {
+    let line = Series {
         name: "log10 of the value over log10 of the nodes".to_owned(),
         points: points.iter().map(logs).collect(),
     };
@@ -86,17 +86,17 @@ fn seconds(sample: &Sample) -> f64 {
     sample.at as f64 / 1000.0
 }
 
-fn rows(shown: &Shown) -> usize {
-    match shown {
-        Shown::Missing => 0,
-        Shown::Value(_) => 1,
-        Shown::Set(members) => members.len(),
-        Shown::Hash(fields) => fields.len(),
-        Shown::List(elements) => elements.len(),
+fn entry_count(contents: &KeyContents) -> usize {
+    match contents {
+        KeyContents::Missing => 0,
+        KeyContents::Value(_) => 1,
+        KeyContents::Set(members) => members.len(),
+        KeyContents::Hash(fields) => fields.len(),
+        KeyContents::List(elements) => elements.len(),
     }
 }
 
-fn plot(label: &str, lines: &[Line]) -> String {
+fn plot(label: &str, lines: &[Series]) -> String {
     let points = || lines.iter().flat_map(|line| &line.points);
     let (min_x, max_x) = bounds(points().map(|point| point.0));
     let (min_y, max_y) = bounds(points().map(|point| point.1).chain([0.0]));
@@ -115,10 +115,10 @@ fn plot(label: &str, lines: &[Line]) -> String {
             y(value),
             LEFT - 6.0,
             y(value) + 4.0,
-            short(value),
+            format_number(value),
             x(time),
             HEIGHT - 6.0,
-            short(time)
+            format_number(time)
         );
     }
     for (line, colour) in lines.iter().zip(COLOURS.iter().cycle()) {
@@ -151,7 +151,7 @@ fn bounds(values: impl Iterator<Item = f64>) -> (f64, f64) {
     }
 }
 
-fn short(value: f64) -> String {
+fn format_number(value: f64) -> String {
     match value.abs() {
         large if large >= 1e6 => format!("{:.1}M", value / 1e6),
         large if large >= 1e4 => format!("{:.0}k", value / 1e3),

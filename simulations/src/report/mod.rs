@@ -12,44 +12,50 @@ use std::fmt::Write as _;
 
 use page::{Page, escape};
 
-use crate::history::{Asked, History};
+use crate::history::{History, RequestRecord};
 use crate::plan::Event;
 use crate::sometimes;
 use crate::trial::Trial;
 
+// Names used by releases up to 0.1.2.
+#[doc(hidden)]
+pub use self::{
+    describe_reply as answer_words, describe_step as step_words, format_time as clock, truncate as shortened,
+};
+
 /// How many milliseconds of events are listed before and after a violation.
-const NEAR_MS: (u64, u64) = (15_000, 3_000);
+const CONTEXT_MS: (u64, u64) = (15_000, 3_000);
 /// The maximum number of lines in a list.
-const MOST_LINES: usize = 400;
+const MAX_LINES: usize = 400;
 
 /// Renders the report of a trial. `command` is the command that replays it, and `commit` identifies the code.
 pub fn html(trial: &Trial, command: &str, commit: &str) -> String {
     let plan = &trial.plan;
     let mut page = Page::new(&format!("{} · seed {}", plan.scenario, plan.seed));
-    page.verdict(trial.is_good());
-    page.facts(&[
+    page.status(trial.is_good());
+    page.properties(&[
         ("world", trial.world.to_string()),
         ("nodes", plan.nodes.to_string()),
-        ("length", format!("{} + {} without faults", clock(plan.storm_ms), clock(plan.calm_ms))),
+        ("length", format!("{} + {} without faults", format_time(plan.storm_ms), format_time(plan.calm_ms))),
         ("steps", plan.steps.len().to_string()),
         ("trace", format!("{:016x}", trial.trace_hash())),
         ("commit", commit.to_owned()),
     ]);
     page.code(command);
-    verdicts(&mut page, trial);
+    add_results(&mut page, trial);
     if let Some(history) = &trial.history {
         page.section("Nodes and faults", &timeline::svg(history));
         page.section("Convergence", &charts::convergence(history));
-        page.section("Ephemeral entries visible on each node", &charts::owned_rows(history));
-        page.section("Bytes between nodes", &charts::bytes(history));
-        occurrences(&mut page, history);
+        page.section("Ephemeral entries visible on each node", &charts::owned_entries(history));
+        page.section("Bytes between nodes", &charts::traffic(history));
+        add_occurrences(&mut page, history);
     }
-    near_breaches(&mut page, trial);
-    settings(&mut page, trial);
+    add_violation_context(&mut page, trial);
+    add_settings(&mut page, trial);
     page.finish()
 }
 
-fn verdicts(page: &mut Page, trial: &Trial) {
+fn add_results(page: &mut Page, trial: &Trial) {
     let rows = trial.verdicts.iter().map(|verdict| {
         let outcome = match (verdict.broken.len(), verdict.judged) {
             (0, 0) => "not exercised".to_owned(),
@@ -60,62 +66,68 @@ fn verdicts(page: &mut Page, trial: &Trial) {
     });
     page.table("Guarantees", &["", "guarantee", "checks", "result"], rows);
     let lines = trial.broken().flat_map(|verdict| {
-        let line =
-            |breach: &crate::checkers::Breach| format!("{}  {}: {}", clock(breach.at), verdict.promise, breach.words);
-        verdict.broken.iter().take(MOST_LINES).map(line)
+        let line = |violation: &crate::checkers::Violation| {
+            format!("{}  {}: {}", format_time(violation.at), verdict.promise, violation.words)
+        };
+        verdict.broken.iter().take(MAX_LINES).map(line)
     });
     page.lines("Violations", lines);
 }
 
-fn occurrences(page: &mut Page, history: &History) {
+fn add_occurrences(page: &mut Page, history: &History) {
     let rows =
         sometimes::in_history(history).into_iter().map(|(what, count)| vec![what.to_string(), count.to_string()]);
     page.table("Events", &["", "times"], rows);
 }
 
 /// Lists the events around the first violation, if there is one.
-fn near_breaches(page: &mut Page, trial: &Trial) {
-    let Some(at) = trial.broken().flat_map(|verdict| &verdict.broken).map(|breach| breach.at).min() else { return };
-    let (from, until) = (at.saturating_sub(NEAR_MS.0), at + NEAR_MS.1);
+fn add_violation_context(page: &mut Page, trial: &Trial) {
+    let Some(at) = trial.broken().flat_map(|verdict| &verdict.broken).map(|violation| violation.at).min() else {
+        return;
+    };
+    let (from, until) = (at.saturating_sub(CONTEXT_MS.0), at + CONTEXT_MS.1);
     let mut lines = Vec::new();
     for step in trial.plan.steps.iter().filter(|step| (from..=until).contains(&step.at_ms)) {
-        lines.push((step.at_ms, step_words(&step.event)));
+        lines.push((step.at_ms, describe_step(&step.event)));
     }
     if let Some(history) = &trial.history {
-        for asked in &history.asked {
-            let (at, words) = answer_words(asked);
+        for request in &history.asked {
+            let (at, text) = describe_reply(request);
             if (from..=until).contains(&at) {
-                lines.push((at, format!("n{} replies to client {}: {words}", asked.node, asked.client)));
+                lines.push((at, format!("n{} replies to client {}: {text}", request.node, request.client)));
             }
         }
-        for heard in history.heard.iter().filter(|heard| (from..=until).contains(&heard.at)) {
-            lines.push((heard.at, format!("client {} receives on n{}: {:?}", heard.client, heard.node, heard.event)));
+        for received in history.heard.iter().filter(|received| (from..=until).contains(&received.at)) {
+            lines.push((
+                received.at,
+                format!("client {} receives on n{}: {:?}", received.client, received.node, received.event),
+            ));
         }
     }
     lines.sort_by_key(|(at, _)| *at);
-    let lines = lines.into_iter().take(MOST_LINES).map(|(at, words)| format!("{}  {}", clock(at), shortened(&words)));
-    page.lines(&format!("Around {}", clock(at)), lines);
+    let lines = lines.into_iter().take(MAX_LINES).map(|(at, text)| format!("{}  {}", format_time(at), truncate(&text)));
+    page.lines(&format!("Around {}", format_time(at)), lines);
 }
 
-fn settings(page: &mut Page, trial: &Trial) {
+fn add_settings(page: &mut Page, trial: &Trial) {
     let settings = format!("{:#?}", trial.plan.settings);
     page.lines("Settings", settings.lines().map(str::to_owned));
 }
 
 /// Describes a request and its outcome, and returns the time at which the outcome was known.
-pub fn answer_words(asked: &Asked) -> (u64, String) {
-    let (at, outcome) = match (&asked.answer, asked.given_up, asked.process) {
+pub fn describe_reply(request: &RequestRecord) -> (u64, String) {
+    let (at, outcome) = match (&request.answer, request.given_up, request.process) {
         (Some((at, Ok(reply))), ..) => (*at, format!("{reply:?}")),
         (Some((at, Err(error))), ..) => (*at, error.to_string()),
         (None, Some(at), _) => (at, "cancelled".to_owned()),
-        (None, None, Some(_)) => (asked.at, "never answered".to_owned()),
-        (None, None, None) => (asked.at, "the node was not running".to_owned()),
+        (None, None, Some(_)) => (request.at, "never answered".to_owned()),
+        (None, None, None) => (request.at, "the node was not running".to_owned()),
     };
-    (at, format!("{} -> {outcome}", asked.ask))
+    (at, format!("{} -> {outcome}", request.ask))
 }
 
 /// Describes a step.
-pub fn step_words(event: &Event) -> String {
+pub fn describe_step(event: &Event) -> String {
     match event {
         Event::Fault(fault) => fault.to_string(),
         Event::Ask { client, node, ask } => format!("client {client} sends to n{node}: {ask}"),
@@ -123,16 +135,16 @@ pub fn step_words(event: &Event) -> String {
 }
 
 /// Truncates text to 240 characters and marks the cut. Commands that fill a room can be pages long.
-pub fn shortened(words: &str) -> String {
-    const MOST_CHARS: usize = 240;
-    if words.chars().count() <= MOST_CHARS {
-        return words.to_owned();
+pub fn truncate(text: &str) -> String {
+    const MAX_CHARS: usize = 240;
+    if text.chars().count() <= MAX_CHARS {
+        return text.to_owned();
     }
-    words.chars().take(MOST_CHARS).chain("..".chars()).collect()
+    text.chars().take(MAX_CHARS).chain("..".chars()).collect()
 }
 
 /// Formats a time as minutes, seconds and milliseconds.
-pub fn clock(ms: u64) -> String {
+pub fn format_time(ms: u64) -> String {
     format!("{:02}:{:02}.{:03}", ms / 60_000, ms / 1000 % 60, ms % 1000)
 }
 
@@ -166,21 +178,21 @@ mod tests {
     use headcount::{Origin, Stats};
 
     use super::*;
-    use crate::checkers::{Breach, Verdict};
-    use crate::history::{End, Keys, Process, Sample, Seen};
+    use crate::checkers::{Verdict, Violation};
+    use crate::history::{Keys, NodeSample, Process, ProcessEnd, Sample};
     use crate::plan::{FaultKind, Plan};
     use crate::scenarios;
-    use crate::stage::Carried;
-    use crate::trial::Where;
+    use crate::stage::Traffic;
+    use crate::trial::WorldKind;
 
-    fn trial(words: &str) -> Trial {
+    fn trial(text: &str) -> Trial {
         let plan = scenarios::by_name("storm").unwrap().plan(1, 3, Duration::from_mins(1));
-        let broken = vec![Breach { at: 20_000, words: words.to_owned() }];
+        let broken = vec![Violation { at: 20_000, words: text.to_owned() }];
         let verdicts = vec![
             Verdict { promise: "G1", words: "all agree", judged: 3, broken },
             Verdict { promise: "G2", words: "no orphan", judged: 0, broken: Vec::new() },
         ];
-        Trial { plan, world: Where::Core, history: None, verdicts }
+        Trial { plan, world: WorldKind::Core, history: None, verdicts }
     }
 
     #[test]
@@ -201,7 +213,7 @@ mod tests {
     /// A history of two nodes that briefly differ, one of which dies.
     fn history(plan: Plan) -> History {
         let origin = |node: usize| Origin(node as u64);
-        let seen = |node: usize, digest| Seen {
+        let seen = |node: usize, digest| NodeSample {
             origin: origin(node),
             ready: true,
             paused: false,
@@ -222,7 +234,7 @@ mod tests {
             keys: Keys::default(),
             topics: Vec::new(),
         };
-        let carried = |bytes| Carried { frames: 1, frame_bytes: bytes, ..Carried::default() };
+        let carried = |bytes| Traffic { frames: 1, frame_bytes: bytes, ..Traffic::default() };
         let samples = [(0, 1, 1), (1_000, 1, 2), (2_000, 2, 2)];
         let sample = |(at, one, other)| Sample {
             at,
@@ -234,7 +246,7 @@ mod tests {
             node,
             origin: origin(node),
             from: 0,
-            until: (node == 1).then_some((1_500, End::Died)),
+            until: (node == 1).then_some((1_500, ProcessEnd::Died)),
         });
         History {
             plan,

@@ -32,14 +32,14 @@ impl Page {
         Self { html }
     }
 
-    pub(super) fn verdict(&mut self, good: bool) {
-        let (class, words) = if good { ("good", "All guarantees held") } else { ("bad", "A guarantee was violated") };
-        self.push(format_args!("<p class=\"{class}\"><strong>{words}</strong></p>\n"));
+    pub(super) fn status(&mut self, passed: bool) {
+        let (class, text) = if passed { ("good", "All guarantees held") } else { ("bad", "A guarantee was violated") };
+        self.push(format_args!("<p class=\"{class}\"><strong>{text}</strong></p>\n"));
     }
 
-    pub(super) fn facts(&mut self, facts: &[(&str, String)]) {
+    pub(super) fn properties(&mut self, properties: &[(&str, String)]) {
         self.html.push_str("<dl>");
-        for (name, value) in facts {
+        for (name, value) in properties {
             self.push(format_args!("<div><dt>{}</dt><dd>{}</dd></div>", escape(name), escape(value)));
         }
         self.html.push_str("</dl>\n");
@@ -54,10 +54,10 @@ impl Page {
         self.push(format_args!("<h2>{}</h2>\n<div class=\"scroll\">{markup}</div>\n", escape(title)));
     }
 
-    pub(super) fn table(&mut self, title: &str, heads: &[&str], rows: impl Iterator<Item = Vec<String>>) {
+    pub(super) fn table(&mut self, title: &str, headers: &[&str], rows: impl Iterator<Item = Vec<String>>) {
         self.push(format_args!("<h2>{}</h2>\n<div class=\"scroll\"><table><tr>", escape(title)));
-        for head in heads {
-            self.push(format_args!("<th>{}</th>", escape(head)));
+        for header in headers {
+            self.push(format_args!("<th>{}</th>", escape(header)));
         }
         self.html.push_str("</tr>\n");
         for row in rows {
@@ -92,8 +92,8 @@ impl Page {
 /// Escapes text for use in HTML elements and attributes.
 pub(super) fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
-    for letter in text.chars() {
-        match letter {
+    for character in text.chars() {
+        match character {
             '<' => escaped.push_str("&lt;"),
             '>' => escaped.push_str("&gt;"),
             '&' => escaped.push_str("&amp;"),

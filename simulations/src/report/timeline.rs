@@ -3,22 +3,22 @@
 use std::fmt::Write as _;
 
 use super::page::escape;
-use super::{clock, open_svg};
-use crate::history::{End, History};
+use super::{format_time, open_svg};
+use crate::history::{History, ProcessEnd};
 use crate::plan::FaultKind;
 
 const WIDTH: f64 = 1000.0;
 const LEFT: f64 = 40.0;
-const LANE: f64 = 22.0;
+const LANE_HEIGHT: f64 = 22.0;
 /// The maximum number of faults marked on the chart.
-const MOST_MARKS: usize = 4_000;
+const MAX_FAULT_MARKS: usize = 4_000;
 
 /// Renders the chart and its legend.
 pub(super) fn svg(history: &History) -> String {
     let plan = &history.plan;
     let end = (plan.storm_ms + plan.calm_ms).max(1);
     let x = |at: u64| LEFT + (WIDTH - LEFT - 10.0) * (at.min(end) as f64 / end as f64);
-    let lane = |node: usize| 8.0 + LANE * node as f64;
+    let lane = |node: usize| 8.0 + LANE_HEIGHT * node as f64;
     let bottom = lane(plan.nodes);
     let mut svg = open_svg(WIDTH, bottom + 40.0, "nodes over time");
     // Writing to a string cannot fail.
@@ -36,17 +36,17 @@ pub(super) fn svg(history: &History) -> String {
         let until = process.until.map_or(end, |(at, _)| at);
         let ended = match process.until {
             None => "ran to the end",
-            Some((_, End::Died)) => "died",
-            Some((_, End::Left)) => "left",
-            Some((_, End::Reincarnated)) => "continued with a new incarnation",
+            Some((_, ProcessEnd::Died)) => "died",
+            Some((_, ProcessEnd::Left)) => "left",
+            Some((_, ProcessEnd::Reincarnated)) => "continued with a new incarnation",
         };
         put(bar(
             x(process.from),
             x(until),
             lane(process.node),
-            LANE - 8.0,
+            LANE_HEIGHT - 8.0,
             "--up",
-            &format!("n{} {} to {}: {ended}", process.node, clock(process.from), clock(until)),
+            &format!("n{} {} to {}: {ended}", process.node, format_time(process.from), format_time(until)),
         ));
     }
     for (node, from, until) in pauses(history, end) {
@@ -54,19 +54,19 @@ pub(super) fn svg(history: &History) -> String {
             x(from),
             x(until),
             lane(node),
-            LANE - 8.0,
+            LANE_HEIGHT - 8.0,
             "--pause",
-            &format!("n{node} was paused from {} to {}", clock(from), clock(until)),
+            &format!("n{node} was paused from {} to {}", format_time(from), format_time(until)),
         ));
     }
-    for (at, fault) in plan.faults().take(MOST_MARKS) {
-        let words = format!("{} {fault}", clock(at));
+    for (at, fault) in plan.faults().take(MAX_FAULT_MARKS) {
+        let label = format!("{} {fault}", format_time(at));
         put(format!(
             "<line x1=\"{0:.1}\" x2=\"{0:.1}\" y1=\"{1:.1}\" y2=\"{2:.1}\" stroke=\"var(--fault)\" opacity=\".7\"><title>{3}</title></line>",
             x(at),
             lane(fault.ends().1) - 3.0,
-            lane(fault.ends().1) + LANE - 5.0,
-            escape(&words)
+            lane(fault.ends().1) + LANE_HEIGHT - 5.0,
+            escape(&label)
         ));
     }
     for tenth in 0..=10 {
@@ -76,7 +76,7 @@ pub(super) fn svg(history: &History) -> String {
             x(at),
             bottom + 18.0,
             if tenth < 10 { "middle" } else { "end" },
-            &clock(at)[..5]
+            &format_time(at)[..5]
         ));
     }
     svg.push_str("</svg>");
@@ -115,20 +115,20 @@ fn pauses(history: &History, end: u64) -> Vec<(usize, u64, u64)> {
 
 fn legend(history: &History) -> String {
     let mut legend = String::from("<p class=\"legend\">");
-    for (colour, words) in [("--up", "runs"), ("--pause", "paused"), ("--fault", "a fault begins or ends")] {
-        let _ = write!(legend, "<span class=\"key\" style=\"background:var({colour})\"></span>{words}");
+    for (colour, label) in [("--up", "runs"), ("--pause", "paused"), ("--fault", "a fault begins or ends")] {
+        let _ = write!(legend, "<span class=\"key\" style=\"background:var({colour})\"></span>{label}");
     }
     legend.push_str("</p>");
-    for (title, met_by_messages) in [("Faults that had an effect", false), ("Messages affected by a fault", true)] {
-        let counts = counts(history, |kind| kind.is_met_by_messages() == met_by_messages);
+    for (title, per_message) in [("Faults that had an effect", false), ("Messages affected by a fault", true)] {
+        let counts = format_counts(history, |kind| kind.is_met_by_messages() == per_message);
         let _ = write!(legend, "<p class=\"legend\">{title}: {}</p>", escape(&counts));
     }
     legend
 }
 
 /// Formats how often the selected kinds of fault took effect.
-fn counts(history: &History, is_meant: impl Fn(FaultKind) -> bool) -> String {
-    let counts = FaultKind::ALL.into_iter().filter(|kind| is_meant(*kind)).filter_map(|kind| {
+fn format_counts(history: &History, is_selected: impl Fn(FaultKind) -> bool) -> String {
+    let counts = FaultKind::ALL.into_iter().filter(|kind| is_selected(*kind)).filter_map(|kind| {
         let count = history.occurred.get(&kind).filter(|count| **count > 0)?;
         Some(format!("{} {count}", kind.name()))
     });

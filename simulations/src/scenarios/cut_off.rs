@@ -2,36 +2,36 @@
 //! counters. This covers unreachable home nodes, callers that retry after a lost reply, and views that revert.
 
 use super::Scenario;
-use super::races::race;
-use crate::drawing::{Activity, Draft, Workload};
+use super::races::add_races;
+use crate::generator::{Activity, PlanBuilder, Workload};
 use crate::plan::HomeRequires;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "cut-off",
     about: "one node is partitioned away while all compete for the same locks and counters",
     nodes: 4,
-    tell,
+    generate,
 };
 
-fn tell(draft: &mut Draft) {
+fn generate(builder: &mut PlanBuilder) {
     // With a majority, the guarantees of atomic commands hold at all times.
-    draft.settings.home_requires = HomeRequires::Majority;
-    draft.settings.latency_ms = draft.dice.one(&[(1, 10), (20, 60)]);
-    Workload::of(1_000, &[(Activity::Rows, 2), (Activity::Owned, 1)]).draw(draft);
+    builder.settings.home_requires = HomeRequires::Majority;
+    builder.settings.latency_ms = builder.dice.one(&[(1, 10), (20, 60)]);
+    Workload::of(1_000, &[(Activity::Rows, 2), (Activity::Owned, 1)]).draw(builder);
     // The guarantees of atomic commands do not depend on wall clocks.
-    if draft.dice.percent(50) {
-        draft.set_all_clocks(10_000);
+    if builder.dice.percent(50) {
+        builder.set_all_clocks(10_000);
     }
-    for at in draft.moments(6_000, 10_000, 20_000) {
-        let one = draft.dice.index(draft.nodes);
-        let others: Vec<usize> = (0..draft.nodes).filter(|node| *node != one).collect();
+    for at in builder.moments(6_000, 10_000, 20_000) {
+        let isolated = builder.dice.index(builder.nodes);
+        let others: Vec<usize> = (0..builder.nodes).filter(|node| *node != isolated).collect();
         // Some cuts last until links and members time out, and others only until lease grants expire.
-        let until = at + draft.dice.spread(800, 9_000);
-        match draft.dice.below(4) {
-            0 | 1 => draft.partition(at, until, &[one], &others),
-            2 => draft.silence(at, until, &[one], &others),
-            _ => draft.silence(at, until, &others, &[one]),
+        let until = at + builder.dice.spread(800, 9_000);
+        match builder.dice.below(4) {
+            0 | 1 => builder.partition(at, until, &[isolated], &others),
+            2 => builder.silence(at, until, &[isolated], &others),
+            _ => builder.silence(at, until, &others, &[isolated]),
         }
     }
-    race(draft);
+    add_races(builder);
 }

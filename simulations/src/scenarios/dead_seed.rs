@@ -1,26 +1,26 @@
 //! Seed nodes die permanently, and other nodes must restart without them.
 
 use super::Scenario;
-use crate::drawing::{Draft, Workload};
+use crate::generator::{PlanBuilder, Workload};
 use crate::plan::Fault;
 
 pub(super) const SCENARIO: Scenario =
-    Scenario { name: "dead-seed", about: "nodes restart while a seed is permanently down", nodes: 5, tell };
+    Scenario { name: "dead-seed", about: "nodes restart while a seed is permanently down", nodes: 5, generate };
 
-fn tell(draft: &mut Draft) {
-    Workload::of_everything(400).draw(draft);
+fn generate(builder: &mut PlanBuilder) {
+    Workload::of_everything(400).draw(builder);
     // The first three nodes are the seed nodes. At least one of them survives.
-    let dead = draft.dice.between(1, 2) as usize;
-    let seeds: Vec<usize> = draft.dice.shuffled(3.min(draft.nodes - 1)).into_iter().take(dead).collect();
+    let dead = builder.dice.between(1, 2) as usize;
+    let seeds: Vec<usize> = builder.dice.shuffled(3.min(builder.nodes - 1)).into_iter().take(dead).collect();
     for node in &seeds {
-        let at = draft.dice.between(5_000, 20_000);
-        draft.fault(at, Fault::PowerOff { node: *node });
+        let at = builder.dice.between(5_000, 20_000);
+        builder.fault(at, Fault::PowerOff { node: *node });
     }
-    for at in draft.moments(25_000, 10_000, 40_000) {
-        let node = draft.dice.index(draft.nodes);
+    for at in builder.moments(25_000, 10_000, 40_000) {
+        let node = builder.dice.index(builder.nodes);
         if !seeds.contains(&node) {
-            let until = at + draft.dice.spread(200, 8_000);
-            draft.restart(at, until, node);
+            let until = at + builder.dice.spread(200, 8_000);
+            builder.restart(at, until, node);
         }
     }
 }

@@ -1,19 +1,19 @@
 //! One link fails and recovers faster than failure detection can settle.
 
 use super::Scenario;
-use crate::drawing::{Draft, Workload};
+use crate::generator::{PlanBuilder, Workload};
 use crate::plan::Fault;
 
 pub(super) const SCENARIO: Scenario =
-    Scenario { name: "flapping-link", about: "one link fails and recovers repeatedly", nodes: 4, tell };
+    Scenario { name: "flapping-link", about: "one link fails and recovers repeatedly", nodes: 4, generate };
 
-fn tell(draft: &mut Draft) {
-    Workload::of_everything(400).draw(draft);
-    let order = draft.dice.shuffled(draft.nodes);
+fn generate(builder: &mut PlanBuilder) {
+    Workload::of_everything(400).draw(builder);
+    let order = builder.dice.shuffled(builder.nodes);
     let (a, b) = (order[0], order[1]);
-    for at in draft.moments(5_000, 700, 12_000) {
-        draft.between(at, a, b, |from, to| Fault::Cut { from, to });
-        let until = at + draft.dice.spread(100, 8_000);
-        draft.between(until, a, b, |from, to| Fault::Mend { from, to });
+    for at in builder.moments(5_000, 700, 12_000) {
+        builder.between(at, a, b, |from, to| Fault::Cut { from, to });
+        let until = at + builder.dice.spread(100, 8_000);
+        builder.between(until, a, b, |from, to| Fault::Mend { from, to });
     }
 }

@@ -2,28 +2,28 @@
 //! clients continue.
 
 use super::Scenario;
-use crate::drawing::{Activity, Draft, Workload};
+use crate::generator::{Activity, PlanBuilder, Workload};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "half-broken-host",
     about: "UDP or TCP of one host is blocked, or the host is suspended",
     nodes: 4,
-    tell,
+    generate,
 };
 
-fn tell(draft: &mut Draft) {
+fn generate(builder: &mut PlanBuilder) {
     let mix = [(Activity::Rows, 2), (Activity::Homes, 4), (Activity::Topics, 2), (Activity::Owned, 1)];
-    Workload::of(200, &mix).draw(draft);
-    for at in draft.moments(8_000, 40_000, 70_000) {
-        let host = draft.dice.index(draft.nodes);
-        let until = at + draft.dice.between(12_000, 30_000);
-        if draft.dice.percent(20) {
-            draft.pause(at, until, host);
+    Workload::of(200, &mix).draw(builder);
+    for at in builder.moments(8_000, 40_000, 70_000) {
+        let host = builder.dice.index(builder.nodes);
+        let until = at + builder.dice.between(12_000, 30_000);
+        if builder.dice.percent(20) {
+            builder.pause(at, until, host);
         } else {
-            draft.block(at, until, host);
+            builder.block(at, until, host);
         }
     }
-    if draft.dice.percent(30) {
-        draft.set_all_clocks(60_000);
+    if builder.dice.percent(30) {
+        builder.set_all_clocks(60_000);
     }
 }

@@ -1,47 +1,47 @@
 //! All nodes compete for the same lock, counter or queue element at the same moment, while home nodes fail over.
 
 use super::Scenario;
-use crate::drawing::{Activity, Draft, Workload};
-use crate::plan::{HomeRequires, Via};
+use crate::generator::{Activity, PlanBuilder, Workload};
+use crate::plan::{HandleKind, HomeRequires};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "lock-race",
     about: "all nodes compete for the same locks, counters and jobs at the same moment",
     nodes: 5,
-    tell,
+    generate,
 };
 
 /// The first of the racing clients, one for each node.
-const RACERS: u32 = 900;
+const FIRST_RACER: u32 = 900;
 
-fn tell(draft: &mut Draft) {
-    if draft.dice.percent(50) {
-        draft.settings.home_requires = HomeRequires::Majority;
+fn generate(builder: &mut PlanBuilder) {
+    if builder.dice.percent(50) {
+        builder.settings.home_requires = HomeRequires::Majority;
     }
-    Workload::of(400, &[(Activity::Homes, 4), (Activity::Queues, 4), (Activity::Rows, 1)]).draw(draft);
-    for (race, at) in draft.moments(5_000, 2_000, 10_000).into_iter().enumerate() {
+    Workload::of(400, &[(Activity::Homes, 4), (Activity::Queues, 4), (Activity::Rows, 1)]).draw(builder);
+    for (race, at) in builder.moments(5_000, 2_000, 10_000).into_iter().enumerate() {
         // Each lock is acquired once and never released.
-        let words = |node: usize| match race % 3 {
-            0 => (Via::Shared, format!("SET lock:race{race} {}.{race} NX", RACERS + node as u32)),
-            1 => (Via::Homed, "INCRBY homed:0 1".to_owned()),
-            _ => (Via::Shared, "LPOP queue:0".to_owned()),
+        let args = |node: usize| match race % 3 {
+            0 => (HandleKind::Shared, format!("SET lock:race{race} {}.{race} NX", FIRST_RACER + node as u32)),
+            1 => (HandleKind::Homed, "INCRBY homed:0 1".to_owned()),
+            _ => (HandleKind::Shared, "LPOP queue:0".to_owned()),
         };
-        for node in 0..draft.nodes {
-            let (via, words) = words(node);
-            let at = at + draft.dice.below(3);
-            draft.command(at, RACERS + node as u32, node, via, words);
+        for node in 0..builder.nodes {
+            let (via, args) = args(node);
+            let at = at + builder.dice.below(3);
+            builder.command(at, FIRST_RACER + node as u32, node, via, args);
         }
     }
-    for at in draft.moments(20_000, 20_000, 60_000) {
-        let node = draft.dice.index(draft.nodes);
-        let until = at + draft.dice.spread(500, 20_000);
-        match draft.dice.below(4) {
-            0 => draft.restart(at, until, node),
-            1 => draft.redeploy(at, until, node),
-            2 => draft.pause(at, until, node),
+    for at in builder.moments(20_000, 20_000, 60_000) {
+        let node = builder.dice.index(builder.nodes);
+        let until = at + builder.dice.spread(500, 20_000);
+        match builder.dice.below(4) {
+            0 => builder.restart(at, until, node),
+            1 => builder.redeploy(at, until, node),
+            2 => builder.pause(at, until, node),
             _ => {
-                let (one, other) = draft.parts();
-                draft.partition(at, until, &one, &other);
+                let (one, other) = builder.parts();
+                builder.partition(at, until, &one, &other);
             }
         }
     }

@@ -2,17 +2,17 @@
 //! writes.
 
 use super::Scenario;
-use crate::drawing::{Activity, Draft, Workload};
+use crate::generator::{Activity, PlanBuilder, Workload};
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "long-partition-past-grace",
     about: "some nodes are partitioned for longer than the grace period, and then return",
     nodes: 5,
-    tell,
+    generate,
 };
 
-fn tell(draft: &mut Draft) {
-    draft.settings.grace_ms = draft.dice.between(3_000, 15_000);
+fn generate(builder: &mut PlanBuilder) {
+    builder.settings.grace_ms = builder.dice.between(3_000, 15_000);
     let mix = [
         (Activity::Rows, 4),
         (Activity::Owned, 4),
@@ -20,12 +20,12 @@ fn tell(draft: &mut Draft) {
         (Activity::Homes, 1),
         (Activity::Topics, 1),
     ];
-    Workload::of(400, &mix).draw(draft);
+    Workload::of(400, &mix).draw(builder);
     let mut at = 10_000;
-    while at < draft.storm_ms {
-        let (one, other) = draft.parts();
-        let until = at + 2 * draft.settings.grace_ms + draft.dice.between(10_000, 60_000);
-        draft.partition(at, until, &one, &other);
-        at = until + draft.dice.between(5_000, 40_000);
+    while at < builder.storm_ms {
+        let (one, other) = builder.parts();
+        let until = at + 2 * builder.settings.grace_ms + builder.dice.between(10_000, 60_000);
+        builder.partition(at, until, &one, &other);
+        at = until + builder.dice.between(5_000, 40_000);
     }
 }

@@ -42,7 +42,7 @@ mod wrong_clock_restart;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use crate::drawing::Draft;
+use crate::generator::PlanBuilder;
 use crate::plan::Plan;
 
 /// A named plan generator.
@@ -55,15 +55,15 @@ pub struct Scenario {
     /// The default number of nodes.
     pub nodes: usize,
     /// Adds the scenario's steps to a builder.
-    tell: fn(&mut Draft),
+    generate: fn(&mut PlanBuilder),
 }
 
 impl Scenario {
     /// Generates the plan for a seed, with `nodes` nodes (at least 2) and a fault phase of length `storm`.
     pub fn plan(&self, seed: u64, nodes: usize, storm: Duration) -> Plan {
-        let mut draft = Draft::new(self.name, seed, nodes.max(2), storm);
-        (self.tell)(&mut draft);
-        draft.finish()
+        let mut builder = PlanBuilder::new(self.name, seed, nodes.max(2), storm);
+        (self.generate)(&mut builder);
+        builder.finish()
     }
 }
 
@@ -151,16 +151,16 @@ mod tests {
     use super::*;
     use crate::plan::{Event, FaultKind};
 
-    const MINUTES: Duration = Duration::from_mins(5);
+    const DURATION: Duration = Duration::from_mins(5);
 
     #[test]
     fn every_scenario_generates_valid_plans() {
         for scenario in all() {
-            for (seeds, storm) in [(20, MINUTES), (100, Duration::from_secs(1)), (20, Duration::from_mins(1))] {
+            for (seeds, storm) in [(20, DURATION), (100, Duration::from_secs(1)), (20, Duration::from_mins(1))] {
                 for seed in 0..seeds {
                     for nodes in [scenario.nodes, 2, 3] {
-                        let sound = scenario.plan(seed, nodes, storm).check();
-                        assert_eq!(sound, Ok(()), "{} seed {seed} of {nodes} nodes and {storm:?}", scenario.name);
+                        let result = scenario.plan(seed, nodes, storm).check();
+                        assert_eq!(result, Ok(()), "{} seed {seed} of {nodes} nodes and {storm:?}", scenario.name);
                     }
                 }
             }
@@ -170,7 +170,7 @@ mod tests {
     #[test]
     fn a_plan_is_determined_by_its_seed() {
         for scenario in all() {
-            let plan = |seed| scenario.plan(seed, scenario.nodes, MINUTES);
+            let plan = |seed| scenario.plan(seed, scenario.nodes, DURATION);
             assert_eq!(plan(1), plan(1), "{}", scenario.name);
             assert_ne!(plan(1).steps, plan(2).steps, "{}", scenario.name);
         }
@@ -179,8 +179,8 @@ mod tests {
     #[test]
     fn a_variant_with_knobs_has_the_steps_and_settings_of_its_scenario() {
         for scenario in all() {
-            let variant = by_name(&format!("{}+knobs", scenario.name)).unwrap().plan(1, 3, MINUTES);
-            assert_eq!(Plan { scenario: scenario.name.to_owned(), ..variant }, scenario.plan(1, 3, MINUTES));
+            let variant = by_name(&format!("{}+knobs", scenario.name)).unwrap().plan(1, 3, DURATION);
+            assert_eq!(Plan { scenario: scenario.name.to_owned(), ..variant }, scenario.plan(1, 3, DURATION));
         }
     }
 
@@ -188,7 +188,7 @@ mod tests {
     fn a_client_stays_with_its_node() {
         for scenario in all() {
             let mut homes = std::collections::BTreeMap::new();
-            for step in scenario.plan(3, scenario.nodes, MINUTES).steps {
+            for step in scenario.plan(3, scenario.nodes, DURATION).steps {
                 if let Event::Ask { client, node, .. } = step.event {
                     assert_eq!(*homes.entry(client).or_insert(node), node, "{}", scenario.name);
                 }
@@ -198,15 +198,15 @@ mod tests {
 
     #[test]
     fn a_swarm_runs_every_scenario() {
-        let told: BTreeSet<&str> = (0..2 * ALL.len() as u64).map(|seed| base_name(of_seed(seed).name)).collect();
-        assert_eq!(told, all().map(|scenario| scenario.name).collect());
+        let names: BTreeSet<&str> = (0..2 * ALL.len() as u64).map(|seed| base_name(of_seed(seed).name)).collect();
+        assert_eq!(names, all().map(|scenario| scenario.name).collect());
     }
 
     #[test]
     fn a_swarm_of_storms_has_every_kind_of_fault() {
         let storm = by_name("storm").unwrap();
         let kinds: BTreeSet<FaultKind> = (0..40)
-            .flat_map(|seed| storm.plan(seed, 5, MINUTES).faults().map(|(_, f)| f.kind()).collect::<Vec<_>>())
+            .flat_map(|seed| storm.plan(seed, 5, DURATION).faults().map(|(_, f)| f.kind()).collect::<Vec<_>>())
             .collect();
         assert_eq!(kinds.len(), 16, "{kinds:?}");
     }
@@ -214,7 +214,7 @@ mod tests {
     #[test]
     fn a_plan_survives_being_written_to_a_file() {
         for scenario in all() {
-            let plan = scenario.plan(5, scenario.nodes, MINUTES);
+            let plan = scenario.plan(5, scenario.nodes, DURATION);
             let text = serde_json::to_string(&plan).unwrap();
             assert_eq!(serde_json::from_str::<Plan>(&text).unwrap(), plan, "{}", scenario.name);
         }

@@ -2,49 +2,55 @@
 //! no other faults.
 
 use super::Scenario;
-use crate::drawing::{Activity, Draft, Workload};
-use crate::plan::Via;
+use crate::generator::{Activity, PlanBuilder, Workload};
+use crate::plan::HandleKind;
 
 pub(super) const SCENARIO: Scenario =
-    Scenario { name: "parting", about: "nodes leave gracefully with many unreplicated writes", nodes: 3, tell };
+    Scenario { name: "parting", about: "nodes leave gracefully with many unreplicated writes", nodes: 3, generate };
 
 /// The first of the clients that write large values, one for each node.
-const WRITERS: u32 = 900;
+const FIRST_WRITER: u32 = 900;
 /// The first of the clients that pop just before the leave.
-const POPPERS: u32 = 950;
+const FIRST_POPPER: u32 = 950;
 /// The number of those clients on each node.
-const POPS: u32 = 6;
+const POPS_PER_NODE: u32 = 6;
 /// The number of values, which together exceed a link's buffer.
 const VALUES: u64 = 24;
 const VALUE_BYTES: usize = 256 * 1024;
 
-fn tell(draft: &mut Draft) {
-    draft.settings.latency_ms = draft.dice.one(&[(1, 10), (20, 60)]);
-    Workload::of(800, &[(Activity::Rows, 3), (Activity::Owned, 2), (Activity::Topics, 1)]).draw(draft);
+fn generate(builder: &mut PlanBuilder) {
+    builder.settings.latency_ms = builder.dice.one(&[(1, 10), (20, 60)]);
+    Workload::of(800, &[(Activity::Rows, 3), (Activity::Owned, 2), (Activity::Topics, 1)]).draw(builder);
     let value = "x".repeat(VALUE_BYTES);
-    for (number, at) in draft.moments(15_000, 25_000, 60_000).into_iter().enumerate() {
-        let node = draft.dice.index(draft.nodes);
-        let until = at + draft.dice.between(12_000, 20_000);
+    for (number, at) in builder.moments(15_000, 25_000, 60_000).into_iter().enumerate() {
+        let node = builder.dice.index(builder.nodes);
+        let until = at + builder.dice.between(12_000, 20_000);
         // Only once, to keep the plan small.
         if number == 0 {
             for count in 0..VALUES {
-                let words = format!("SET big:{count} {value}");
-                draft.command(at - VALUES + count, WRITERS + node as u32, node, Via::Shared, words);
+                let args = format!("SET big:{count} {value}");
+                builder.command(at - VALUES + count, FIRST_WRITER + node as u32, node, HandleKind::Shared, args);
             }
         }
-        pop_last(draft, number, at, node);
-        draft.redeploy(at, until, node);
+        add_late_pops(builder, number, at, node);
+        builder.redeploy(at, until, node);
     }
 }
 
 /// Pops existing elements so late that some replies arrive after the caller's node has left.
-fn pop_last(draft: &mut Draft, number: usize, at: u64, node: usize) {
-    let other = (node + 1) % draft.nodes;
-    let client = |node: usize, pop: u32| POPPERS + node as u32 * POPS + pop;
-    for pop in 0..POPS {
+fn add_late_pops(builder: &mut PlanBuilder, number: usize, at: u64, node: usize) {
+    let other = (node + 1) % builder.nodes;
+    let client = |node: usize, pop: u32| FIRST_POPPER + node as u32 * POPS_PER_NODE + pop;
+    for pop in 0..POPS_PER_NODE {
         let key = format!("last:{number}:{pop}");
-        draft.command(at - 5_000, client(other, pop), other, Via::Shared, format!("RPUSH {key} {number}.{pop}"));
-        let asked_at = at - draft.dice.below(120);
-        draft.command(asked_at, client(node, pop), node, Via::Shared, format!("LPOP {key}"));
+        builder.command(
+            at - 5_000,
+            client(other, pop),
+            other,
+            HandleKind::Shared,
+            format!("RPUSH {key} {number}.{pop}"),
+        );
+        let sent_at = at - builder.dice.below(120);
+        builder.command(sent_at, client(node, pop), node, HandleKind::Shared, format!("LPOP {key}"));
     }
 }

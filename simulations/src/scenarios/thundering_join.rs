@@ -2,31 +2,39 @@
 //! nodes that have not yet found that node.
 
 use super::Scenario;
-use crate::drawing::{Draft, Workload};
-use crate::plan::{Fault, Via};
+use crate::generator::{PlanBuilder, Workload};
+use crate::plan::{Fault, HandleKind};
 
 pub(super) const SCENARIO: Scenario =
-    Scenario { name: "thundering-join", about: "all nodes but one start at the same moment", nodes: 8, tell };
+    Scenario { name: "thundering-join", about: "all nodes but one start at the same moment", nodes: 8, generate };
 
 /// The first of the clients that request the held lock, one for each node.
-const RACERS: u32 = 900;
+const FIRST_RACER: u32 = 900;
 
-fn tell(draft: &mut Draft) {
-    Workload::of_everything(500).draw(draft);
-    for (race, at) in draft.moments(15_000, 40_000, 90_000).into_iter().enumerate() {
-        let stays = draft.dice.index(draft.nodes);
-        let start = at + draft.dice.spread(500, 35_000);
-        let apart = draft.dice.one(&[0, 1, 200]);
-        for (place, node) in draft.dice.shuffled(draft.nodes).into_iter().filter(|node| *node != stays).enumerate() {
-            draft.fault(at, Fault::Crash { node });
-            draft.fault(start + place as u64 * apart, Fault::Start { node });
+fn generate(builder: &mut PlanBuilder) {
+    Workload::of_everything(500).draw(builder);
+    for (race, at) in builder.moments(15_000, 40_000, 90_000).into_iter().enumerate() {
+        let survivor = builder.dice.index(builder.nodes);
+        let start = at + builder.dice.spread(500, 35_000);
+        let stagger_ms = builder.dice.one(&[0, 1, 200]);
+        for (index, node) in
+            builder.dice.shuffled(builder.nodes).into_iter().filter(|node| *node != survivor).enumerate()
+        {
+            builder.fault(at, Fault::Crash { node });
+            builder.fault(start + index as u64 * stagger_ms, Fault::Start { node });
         }
-        let given = at - 5_000;
-        let asked_again = start + draft.dice.between(50, 1_000);
-        for (at, asking) in [(given, vec![stays]), (asked_again, draft.dice.shuffled(draft.nodes))] {
-            for node in asking {
-                let client = RACERS + node as u32;
-                draft.command(at, client, node, Via::Shared, format!("SET lock:race{race} {client}.{race} NX"));
+        let granted_at = at - 5_000;
+        let retried_at = start + builder.dice.between(50, 1_000);
+        for (at, callers) in [(granted_at, vec![survivor]), (retried_at, builder.dice.shuffled(builder.nodes))] {
+            for node in callers {
+                let client = FIRST_RACER + node as u32;
+                builder.command(
+                    at,
+                    client,
+                    node,
+                    HandleKind::Shared,
+                    format!("SET lock:race{race} {client}.{race} NX"),
+                );
             }
         }
     }

@@ -3,30 +3,30 @@
 //! These are not part of `storm` itself, so that its recorded seeds keep their plans.
 
 use super::{Scenario, storm};
-use crate::drawing::Draft;
+use crate::generator::PlanBuilder;
 
 pub(super) const SCENARIO: Scenario = Scenario {
     name: "wide-storm",
     about: "a storm with guarded data, wrong clocks at boot, full shutdowns and unequal links",
     nodes: 5,
-    tell,
+    generate,
 };
 
-fn tell(draft: &mut Draft) {
-    (storm::SCENARIO.tell)(draft);
-    draft.add_handoffs(8_000);
-    if draft.dice.percent(70) {
-        for at in draft.moments(3_000, 20_000, 120_000) {
-            draft.make_links_unequal(at);
+fn generate(builder: &mut PlanBuilder) {
+    (storm::SCENARIO.generate)(builder);
+    builder.add_handoffs(8_000);
+    if builder.dice.percent(70) {
+        for at in builder.moments(3_000, 20_000, 120_000) {
+            builder.make_links_unequal(at);
         }
     }
-    if draft.dice.percent(50) {
-        for at in draft.moments(15_000, 40_000, 120_000) {
-            draft.restart_with_wrong_clock(at, at + 30_000);
+    if builder.dice.percent(50) {
+        for at in builder.moments(15_000, 40_000, 120_000) {
+            builder.restart_with_wrong_clock(at, at + 30_000);
         }
     }
-    if draft.dice.percent(35) {
-        let at = draft.dice.between(draft.storm_ms / 6, draft.storm_ms / 2);
-        draft.shut_down_all(at);
+    if builder.dice.percent(35) {
+        let at = builder.dice.between(builder.storm_ms / 6, builder.storm_ms / 2);
+        builder.shut_down_all(at);
     }
 }

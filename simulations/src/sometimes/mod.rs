@@ -14,8 +14,8 @@ use headcount::{Error, Event, MemberState, Origin, Reply};
 
 use self::partitions::Partition;
 pub use self::situations::Situation;
-use crate::history::{Asked, End, Heard, History, Process, Seen, Shown};
-use crate::plan::{Ask, FaultKind, Via};
+use crate::history::{History, KeyContents, NodeSample, Process, ProcessEnd, ReceivedEvent, RequestRecord};
+use crate::plan::{ClientRequest, FaultKind, HandleKind};
 
 /// An event that is counted for coverage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -93,7 +93,7 @@ pub enum Occurrence {
 }
 
 /// The events that every swarm must cover, in addition to all kinds of fault.
-const EVENTS: [Occurrence; 33] = [
+const REQUIRED_EVENTS: [Occurrence; 33] = [
     Occurrence::OneCutOff,
     Occurrence::Halved,
     Occurrence::OneWay,
@@ -131,7 +131,7 @@ const EVENTS: [Occurrence; 33] = [
 
 /// All events that a swarm must cover.
 pub fn all() -> BTreeSet<Occurrence> {
-    FaultKind::ALL.into_iter().map(Occurrence::Fault).chain(EVENTS).collect()
+    FaultKind::ALL.into_iter().map(Occurrence::Fault).chain(REQUIRED_EVENTS).collect()
 }
 
 /// Counts the events in a history. Events that did not occur are omitted.
@@ -141,69 +141,73 @@ pub fn in_history(history: &History) -> BTreeMap<Occurrence, u64> {
         counts.insert(Occurrence::Fault(*kind), *count);
     }
     let seen = || history.samples.iter().flat_map(|sample| sample.nodes.iter().flatten());
-    let mut at_some_time = |occurrence, count| {
+    let mut record = |occurrence, count| {
         if count > 0 {
             counts.insert(occurrence, count);
         }
     };
-    let most = |of: fn(&Seen) -> u64| seen().map(of).max().unwrap_or_default();
-    at_some_time(
-        Occurrence::Hidden,
-        most(|seen| seen.members.values().filter(|state| is_down(**state)).count() as u64),
-    );
-    at_some_time(Occurrence::Repaired, most(|seen| seen.stats.repaired_ops));
-    at_some_time(Occurrence::SnapshotLoaded, most(|seen| seen.stats.snapshots_loaded));
-    at_some_time(Occurrence::MessagesDropped, most(|seen| seen.stats.messages_dropped));
-    at_some_time(Occurrence::TypeConflict, most(|seen| seen.stats.type_conflicts as u64));
-    at_some_time(Occurrence::ClockAhead, most(|seen| seen.stats.clocks_ahead));
-    let reborn = history.processes.iter().filter(|process| matches!(process.until, Some((_, End::Reincarnated))));
-    at_some_time(Occurrence::Reincarnated, reborn.count() as u64);
-    let gaps = history.heard.iter().filter(|heard| matches!(heard.event, Event::Gap { .. }));
-    at_some_time(Occurrence::GapHeard, gaps.count() as u64);
-    let by_pattern = |heard: &&Heard| matches!(heard.event, Event::Message { pattern: Some(_), .. });
-    at_some_time(Occurrence::PatternHeard, history.heard.iter().filter(by_pattern).count() as u64);
-    let watched = history.copied.iter().filter(|copied| copied.known != Shown::Missing);
-    at_some_time(Occurrence::Watched, watched.count() as u64);
-    at_some_time(Occurrence::WatchGap, history.copied.iter().map(|copied| copied.gaps).sum());
-    at_some_time(Occurrence::DiedWhileAsked, died_while_asked(history));
+    let max_of = |of: fn(&NodeSample) -> u64| seen().map(of).max().unwrap_or_default();
+    record(Occurrence::Hidden, max_of(|seen| seen.members.values().filter(|state| is_down(**state)).count() as u64));
+    record(Occurrence::Repaired, max_of(|seen| seen.stats.repaired_ops));
+    record(Occurrence::SnapshotLoaded, max_of(|seen| seen.stats.snapshots_loaded));
+    record(Occurrence::MessagesDropped, max_of(|seen| seen.stats.messages_dropped));
+    record(Occurrence::TypeConflict, max_of(|seen| seen.stats.type_conflicts as u64));
+    record(Occurrence::ClockAhead, max_of(|seen| seen.stats.clocks_ahead));
+    let reincarnated =
+        history.processes.iter().filter(|process| matches!(process.until, Some((_, ProcessEnd::Reincarnated))));
+    record(Occurrence::Reincarnated, reincarnated.count() as u64);
+    let gaps = history.heard.iter().filter(|received| matches!(received.event, Event::Gap { .. }));
+    record(Occurrence::GapHeard, gaps.count() as u64);
+    let by_pattern = |received: &&ReceivedEvent| matches!(received.event, Event::Message { pattern: Some(_), .. });
+    record(Occurrence::PatternHeard, history.heard.iter().filter(by_pattern).count() as u64);
+    let watched = history.copied.iter().filter(|copy| copy.known != KeyContents::Missing);
+    record(Occurrence::Watched, watched.count() as u64);
+    record(Occurrence::WatchGap, history.copied.iter().map(|copy| copy.gaps).sum());
+    record(Occurrence::DiedWhileAsked, requests_lost_to_crashes(history));
     let partitions = partitions::of(&history.plan);
-    let parted = |wanted: &dyn Fn(&Partition) -> bool| partitions.iter().filter(|one| wanted(one)).count() as u64;
-    at_some_time(Occurrence::OneCutOff, parted(&|one| !one.is_one_way && one.smaller == 1));
-    at_some_time(Occurrence::Halved, parted(&|one| !one.is_one_way && one.smaller == history.plan.nodes / 2));
-    at_some_time(Occurrence::OneWay, parted(&|one| one.is_one_way));
-    at_some_time(Occurrence::StartedInParts, started_in_parts(history, &partitions));
+    let count_partitions =
+        |wanted: &dyn Fn(&Partition) -> bool| partitions.iter().filter(|partition| wanted(partition)).count() as u64;
+    record(Occurrence::OneCutOff, count_partitions(&|partition| !partition.is_one_way && partition.smaller == 1));
+    record(
+        Occurrence::Halved,
+        count_partitions(&|partition| !partition.is_one_way && partition.smaller == history.plan.nodes / 2),
+    );
+    record(Occurrence::OneWay, count_partitions(&|partition| partition.is_one_way));
+    record(Occurrence::StartedInParts, restarts_during_partitions(history, &partitions));
     let starts = |node: usize| restarts(history).filter(|process| process.node == node).count() as u64;
-    at_some_time(Occurrence::AllRestarted, (0..history.plan.nodes).map(starts).min().unwrap_or_default());
-    at_some_time(Occurrence::DiedForEver, died_for_ever(history));
-    for occurrence in history.asked.iter().flat_map(of_asked) {
+    record(Occurrence::AllRestarted, (0..history.plan.nodes).map(starts).min().unwrap_or_default());
+    record(Occurrence::DiedForEver, permanent_deaths(history));
+    for occurrence in history.asked.iter().flat_map(in_request) {
         *counts.entry(occurrence).or_default() += 1;
     }
-    at_some_time_expired(history, &mut counts);
+    count_expirations(history, &mut counts);
     counts
 }
 
 /// The processes that started during the fault phase on a node whose previous process had died or left.
 fn restarts(history: &History) -> impl Iterator<Item = &Process> {
     let has_ended = |process: &Process, by: u64| {
-        process.until.is_some_and(|(at, end)| at <= by && matches!(end, End::Died | End::Left))
+        process.until.is_some_and(|(at, end)| at <= by && matches!(end, ProcessEnd::Died | ProcessEnd::Left))
     };
     history.processes.iter().filter(move |process| {
-        let mut former =
+        let mut earlier =
             history.processes.iter().filter(|other| other.node == process.node && other.from < process.from);
-        process.from < history.calm_at && former.next_back().is_some_and(|other| has_ended(other, process.from))
+        process.from < history.calm_at && earlier.next_back().is_some_and(|other| has_ended(other, process.from))
     })
 }
 
-fn started_in_parts(history: &History, partitions: &[Partition]) -> u64 {
+fn restarts_during_partitions(history: &History, partitions: &[Partition]) -> u64 {
     let is_during = |process: &&Process| {
-        partitions.iter().any(|one| !one.is_one_way && (one.from_ms..one.until_ms).contains(&process.from))
+        partitions
+            .iter()
+            .any(|partition| !partition.is_one_way && (partition.from_ms..partition.until_ms).contains(&process.from))
     };
     restarts(history).filter(is_during).count() as u64
 }
 
-fn died_for_ever(history: &History) -> u64 {
+fn permanent_deaths(history: &History) -> u64 {
     let last = |node: usize| history.processes.iter().rfind(|process| process.node == node);
-    let is_dead = |process: &&Process| matches!(process.until, Some((_, End::Died)));
+    let is_dead = |process: &&Process| matches!(process.until, Some((_, ProcessEnd::Died)));
     (0..history.plan.nodes).filter_map(last).filter(is_dead).count() as u64
 }
 
@@ -212,47 +216,50 @@ fn is_down(state: MemberState) -> bool {
 }
 
 /// Counts the requests whose process died before replying.
-fn died_while_asked(history: &History) -> u64 {
-    let died =
-        |process: &Process| process.until.filter(|(_, end)| *end == End::Died).map(|(at, _)| (process.origin, at));
-    let died: BTreeMap<Origin, u64> = history.processes.iter().filter_map(died).collect();
-    let open = |asked: &&Asked| {
-        let death = asked.process.and_then(|process| died.get(&process));
-        asked.answer.is_none() && death.is_some_and(|at| asked.given_up.is_none_or(|given_up| given_up >= *at))
+fn requests_lost_to_crashes(history: &History) -> u64 {
+    let died = |process: &Process| {
+        process.until.filter(|(_, end)| *end == ProcessEnd::Died).map(|(at, _)| (process.origin, at))
     };
-    history.asked.iter().filter(open).count() as u64
+    let died: BTreeMap<Origin, u64> = history.processes.iter().filter_map(died).collect();
+    let was_pending = |request: &&RequestRecord| {
+        let death = request.process.and_then(|process| died.get(&process));
+        request.answer.is_none() && death.is_some_and(|at| request.given_up.is_none_or(|given_up| given_up >= *at))
+    };
+    history.asked.iter().filter(was_pending).count() as u64
 }
 
 /// An atomic command that succeeds after more than this time is assumed to have been retried.
-const LONG_CALL_MS: u64 = 1_000;
+const RETRY_THRESHOLD_MS: u64 = 1_000;
 
-fn of_asked(asked: &Asked) -> Vec<Occurrence> {
+fn in_request(request: &RequestRecord) -> Vec<Occurrence> {
     let mut occurred = Vec::new();
-    if asked.given_up.is_some() {
+    if request.given_up.is_some() {
         occurred.push(Occurrence::GivenUp);
     }
-    let Ask::Command { via, words } = &asked.ask else {
-        if matches!(asked.ask, Ask::EndSession) && asked.wrote.is_some() {
+    let ClientRequest::Command { via, words } = &request.ask else {
+        if matches!(request.ask, ClientRequest::EndSession) && request.wrote.is_some() {
             occurred.push(Occurrence::SessionEnded);
         }
-        let answer = asked.answer.as_ref().and_then(|(_, answer)| answer.as_ref().ok());
-        match (&asked.ask, answer) {
-            (Ask::CompareAndSet { .. }, Some(Reply::Integer(0))) => occurred.push(Occurrence::ExchangeRefused),
-            (Ask::CompareAndSet { .. }, Some(_)) => occurred.push(Occurrence::Exchanged),
-            (Ask::Track { .. }, Some(_)) => occurred.push(Occurrence::Tracked),
+        let result = request.answer.as_ref().and_then(|(_, result)| result.as_ref().ok());
+        match (&request.ask, result) {
+            (ClientRequest::CompareAndSet { .. }, Some(Reply::Integer(0))) => {
+                occurred.push(Occurrence::ExchangeRefused)
+            }
+            (ClientRequest::CompareAndSet { .. }, Some(_)) => occurred.push(Occurrence::Exchanged),
+            (ClientRequest::Track { .. }, Some(_)) => occurred.push(Occurrence::Tracked),
             _ => {}
         }
-        if matches!(asked.ask, Ask::Dawdle) && asked.answer.is_some() {
+        if matches!(request.ask, ClientRequest::Dawdle) && request.answer.is_some() {
             occurred.push(Occurrence::Dawdled);
         }
         return occurred;
     };
-    let Some((at, answer)) = &asked.answer else { return occurred };
-    let took = at - asked.at;
+    let Some((at, result)) = &request.answer else { return occurred };
+    let elapsed_ms = at - request.at;
     let name = words.split(' ').next().unwrap_or_default();
     let blocks = matches!(name, "BLPOP" | "BRPOP");
-    let homed = matches!(name, "LPOP" | "RPOP" | "GETSET") || words.ends_with(" NX") || *via == Via::Homed;
-    match answer {
+    let is_atomic = matches!(name, "LPOP" | "RPOP" | "GETSET") || words.ends_with(" NX") || *via == HandleKind::Homed;
+    match result {
         Ok(Reply::Ok) if words.contains(" NX EX ") => occurred.push(Occurrence::LockTaken),
         Ok(Reply::Nil) if words.ends_with(" NX") => occurred.push(Occurrence::LockRefused),
         Ok(Reply::Array(_)) if blocks => occurred.push(Occurrence::BlockedPopServed),
@@ -263,7 +270,7 @@ fn of_asked(asked: &Asked) -> Vec<Occurrence> {
         Err(Error::TryAgain(_)) => occurred.push(Occurrence::TriedAgain),
         Ok(_) | Err(_) => {}
     }
-    if homed && answer.is_ok() && took > LONG_CALL_MS {
+    if is_atomic && result.is_ok() && elapsed_ms > RETRY_THRESHOLD_MS {
         occurred.push(Occurrence::HomedCallRetried);
     }
     occurred
@@ -271,11 +278,11 @@ fn of_asked(asked: &Asked) -> Vec<Occurrence> {
 
 /// Counts expired keys. Keys under `once:` are only ever set with a TTL, so one that disappears from a node has
 /// expired.
-fn at_some_time_expired(history: &History, counts: &mut BTreeMap<Occurrence, u64>) {
+fn count_expirations(history: &History, counts: &mut BTreeMap<Occurrence, u64>) {
     let mut held: BTreeSet<(Origin, &str)> = BTreeSet::new();
-    for asked in &history.asked {
-        let (Ask::Command { words, .. }, Some(process), Some((_, Ok(reply)))) =
-            (&asked.ask, asked.process, &asked.answer)
+    for request in &history.asked {
+        let (ClientRequest::Command { words, .. }, Some(process), Some((_, Ok(reply)))) =
+            (&request.ask, request.process, &request.answer)
         else {
             continue;
         };

@@ -23,7 +23,7 @@ pub(super) struct Partition {
 pub(super) fn of(plan: &Plan) -> Vec<Partition> {
     let mut partitions = Vec::new();
     let mut cuts = BTreeSet::new();
-    let mut present: Option<Partition> = None;
+    let mut current: Option<Partition> = None;
     let faults: Vec<(u64, Fault)> = plan.faults().map(|(at, fault)| (at, *fault)).collect();
     for moment in faults.chunk_by(|(one, _), (next, _)| one == next) {
         let before = cuts.clone();
@@ -36,8 +36,8 @@ pub(super) fn of(plan: &Plan) -> Vec<Partition> {
         }
         if cuts != before {
             let at = moment[0].0;
-            partitions.extend(present.take().map(|past| Partition { until_ms: at, ..past }));
-            present = parted(&cuts, plan.nodes).map(|(smaller, is_one_way)| Partition {
+            partitions.extend(current.take().map(|past| Partition { until_ms: at, ..past }));
+            current = classify(&cuts, plan.nodes).map(|(smaller, is_one_way)| Partition {
                 smaller,
                 is_one_way,
                 from_ms: at,
@@ -45,18 +45,18 @@ pub(super) fn of(plan: &Plan) -> Vec<Partition> {
             });
         }
     }
-    partitions.extend(present);
+    partitions.extend(current);
     partitions
 }
 
 /// Returns the size of the smaller side and whether any cut is one-way, or `None` if all nodes are connected, directly
 /// or indirectly.
-fn parted(cuts: &BTreeSet<(usize, usize)>, nodes: usize) -> Option<(usize, bool)> {
+fn classify(cuts: &BTreeSet<(usize, usize)>, nodes: usize) -> Option<(usize, bool)> {
     let mut side = BTreeSet::from([0]);
     let mut next = vec![0];
     while let Some(node) = next.pop() {
-        let talks = |other: &usize| !cuts.contains(&(node, *other)) && !cuts.contains(&(*other, node));
-        for other in (0..nodes).filter(talks) {
+        let is_connected = |other: &usize| !cuts.contains(&(node, *other)) && !cuts.contains(&(*other, node));
+        for other in (0..nodes).filter(is_connected) {
             if side.insert(other) {
                 next.push(other);
             }

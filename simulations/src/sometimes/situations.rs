@@ -8,7 +8,7 @@ use std::fmt;
 use headcount::{Error, TryAgain};
 
 use super::restarts;
-use crate::history::{End, History, Process, Sample};
+use crate::history::{History, Process, ProcessEnd, Sample};
 use crate::knobs;
 use crate::plan::{Fault, FaultKind};
 
@@ -78,7 +78,7 @@ fn has_wrong_clock(history: &History, process: &Process) -> bool {
 fn have_all_left(history: &History, sample: &Sample) -> bool {
     let has_left = |node: usize| {
         let last = history.processes.iter().rfind(|process| process.node == node && process.from <= sample.at);
-        last.is_some_and(|process| matches!(process.until, Some((_, End::Left))))
+        last.is_some_and(|process| matches!(process.until, Some((_, ProcessEnd::Left))))
     };
     sample.nodes.iter().all(Option::is_none) && (0..history.plan.nodes).all(has_left)
 }

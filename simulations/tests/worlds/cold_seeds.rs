@@ -11,7 +11,7 @@ const SEEDS: [&str; 3] = ["n0", "n1", "n2"];
 const WORLDS: u64 = 12;
 
 /// The simulations in which the lock is granted twice.
-fn given_twice(gossip: Duration, grace: Duration, dead_for: Duration) -> Vec<String> {
+fn double_grants(gossip: Duration, grace: Duration, dead_for: Duration) -> Vec<String> {
     let mut twice = Vec::new();
     for seed in 0..WORLDS {
         let simulation = Simulation::new(seed).nodes(4).configure(|config| {
@@ -32,9 +32,9 @@ fn given_twice(gossip: Duration, grace: Duration, dead_for: Duration) -> Vec<Str
                 world.boot(name);
             }
             let is_ready = |world: &headcount_simulations::World| SEEDS.iter().all(|seed| world.is_ready(seed));
-            let took = world.until("the seeds are ready", Duration::from_mins(2), is_ready);
+            let elapsed = world.until("the seeds are ready", Duration::from_mins(2), is_ready);
             if world.on("n0", async |presence| presence.set_nx("lock", "n0").await.unwrap()) {
-                twice.push(format!("seed {seed}: the seeds were ready after {took:?}"));
+                twice.push(format!("seed {seed}: the seeds were ready after {elapsed:?}"));
             }
         });
     }
@@ -45,20 +45,20 @@ fn given_twice(gossip: Duration, grace: Duration, dead_for: Duration) -> Vec<Str
 #[test]
 fn seeds_dead_for_a_minute_are_found_before_they_form_a_new_cluster() {
     let secs = Duration::from_secs;
-    let twice = given_twice(Duration::from_millis(200), secs(600), secs(60));
+    let twice = double_grants(Duration::from_millis(200), secs(600), secs(60));
     assert!(twice.is_empty(), "{twice:#?}");
 }
 
 #[test]
 fn timed_out_seeds_are_found_before_they_form_a_new_cluster() {
     let secs = Duration::from_secs;
-    let twice = given_twice(Duration::from_millis(200), secs(30), secs(60));
+    let twice = double_grants(Duration::from_millis(200), secs(30), secs(60));
     assert!(twice.is_empty(), "{twice:#?}");
 }
 
 #[test]
 fn with_fast_gossip_seeds_are_found_before_they_form_a_new_cluster() {
     let secs = Duration::from_secs;
-    let twice = given_twice(Duration::from_millis(50), secs(600), secs(10));
+    let twice = double_grants(Duration::from_millis(50), secs(600), secs(10));
     assert!(twice.is_empty(), "{twice:#?}");
 }

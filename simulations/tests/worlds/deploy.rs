@@ -8,17 +8,17 @@ use headcount::{Asked, HomeRequires, Presence};
 use headcount_simulations::{Server, ServerResult, Simulation};
 use tokio::time::{Instant, sleep};
 
-use crate::reading::{LONG, secs};
+use crate::inspect::{TIMEOUT, secs};
 use crate::seeds::seeds;
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
 /// The wait limit is twelve round trips. That is less than a gossip round, so no timer can have ended such a wait.
 const LATENCY: Duration = Duration::from_millis(5);
-const SOME_ROUND_TRIPS: Duration = Duration::from_millis(120);
+const MAX_WAIT: Duration = Duration::from_millis(120);
 
 /// Increments, locks, pops and sends requests in a loop. Any error fails the simulation.
-async fn playing(server: Server, longest: Arc<Mutex<Duration>>) -> ServerResult {
+async fn workload(server: Server, longest: Arc<Mutex<Duration>>) -> ServerResult {
     server.node().ready().await?;
     let (presence, requests) = (server.presence(), server.node().requests());
     let _serving = requests.serve("slow", async |_: Asked<()>| sleep(LATENCY * 4).await).await?;
@@ -52,15 +52,15 @@ async fn playing(server: Server, longest: Arc<Mutex<Duration>>) -> ServerResult 
 
 #[test]
 fn no_call_fails_or_waits_for_a_timer_while_all_nodes_are_restarted_in_turn() {
-    let fleets = [(HomeRequires::Any, 0), (HomeRequires::Majority, 0), (HomeRequires::Majority, 3)];
-    for (seed, (requires, voters)) in seeds(&[]).into_iter().map(|seed| (seed, fleets[seed as usize % 3])) {
+    let clusters = [(HomeRequires::Any, 0), (HomeRequires::Majority, 0), (HomeRequires::Majority, 3)];
+    for (seed, (requires, voters)) in seeds(&[]).into_iter().map(|seed| (seed, clusters[seed as usize % 3])) {
         let longest = Arc::new(Mutex::new(Duration::ZERO));
-        let noted = Arc::clone(&longest);
+        let recorded = Arc::clone(&longest);
         let simulation = Simulation::of(NAMES).seed(seed).latency(LATENCY / 5..LATENCY).configure(|config| {
             config.home_requires = requires;
             config.voters = NAMES[..voters].iter().map(ToString::to_string).collect();
         });
-        simulation.tick(LATENCY / 5).node(move |server| playing(server, Arc::clone(&noted))).run(|world| {
+        simulation.tick(LATENCY / 5).node(move |server| workload(server, Arc::clone(&recorded))).run(|world| {
             world.start_all();
             world.run_for(secs(2));
             *longest.lock().unwrap() = Duration::ZERO;
@@ -70,7 +70,7 @@ fn no_call_fails_or_waits_for_a_timer_while_all_nodes_are_restarted_in_turn() {
             }
             world.run_for(secs(2));
             let longest = *longest.lock().unwrap();
-            assert!((LATENCY..SOME_ROUND_TRIPS).contains(&longest), "{requires}, {voters} voters: {longest:?}");
+            assert!((LATENCY..MAX_WAIT).contains(&longest), "{requires}, {voters} voters: {longest:?}");
         });
     }
 }
@@ -84,11 +84,11 @@ fn calls_and_requests_started_before_a_leave_get_their_replies() {
         };
         Simulation::of(["a", "b"]).configure(|config| config.home_requires = requires).node(serving).run(|world| {
             world.start_all();
-            world.until("both serve", LONG, |world| world.node("b").requests().nodes("slow").len() == 2);
+            world.until("both serve", TIMEOUT, |world| world.node("b").requests().nodes("slow").len() == 2);
             let node = world.node("b");
             world.on("b", async move |presence| {
-                let homed = presence.atomic();
-                let counts = join_all((0..20).map(|key| homed.incr(key.to_string())));
+                let atomic = presence.atomic();
+                let counts = join_all((0..20).map(|key| atomic.incr(key.to_string())));
                 let mut replies = node.requests().ask_all::<()>("slow", &()).unwrap();
                 let (counts, _) = tokio::join!(biased; counts, node.leave());
                 assert_eq!(counts, vec![Ok(1); 20]);
@@ -109,7 +109,7 @@ fn a_cluster_is_ready_once_a_majority_has_met_in_any_start_order() {
                 assert!(!order.iter().any(|name| world.is_ready(name)), "of {size}, before {name}");
                 world.boot(name);
             }
-            world.until("they are ready", LONG, |world| order.iter().all(|name| world.is_ready(name)));
+            world.until("they are ready", TIMEOUT, |world| order.iter().all(|name| world.is_ready(name)));
         });
     }
 }
@@ -125,7 +125,7 @@ fn a_restarted_node_that_reaches_no_other_is_not_ready_until_it_does() {
         world.run_for(secs(30));
         assert!(!world.is_ready("c"));
         world.heal();
-        world.until("c is ready", LONG, |world| world.is_ready("c"));
+        world.until("c is ready", TIMEOUT, |world| world.is_ready("c"));
         assert_eq!(world.read("c", async |presence| presence.scard("players").await), Ok(1));
     });
 }

@@ -9,7 +9,7 @@ use std::process::Command;
 use headcount::{MemberState, Presence};
 use headcount_simulations::{Kind, Simulation, Trace, World};
 
-use crate::reading::{LONG, field, heard, members, owned_rows, set, value};
+use crate::inspect::{TIMEOUT, drain_messages, field, members, owned_entries, set, value};
 
 /// Passes the seed to the subprocess that prints its trace.
 const SEED_VARIABLE: &str = "HEADCOUNT_TEST_SEED";
@@ -25,14 +25,14 @@ fn history(seed: u64) -> Trace {
         world.on("a", async |presence| presence.publish("chat", "hello").await.unwrap());
         world.settle();
         let mut messages = Vec::new();
-        world.until("c receives a's message", LONG, |_| {
-            messages.extend(heard(&mut chat));
+        world.until("c receives a's message", TIMEOUT, |_| {
+            messages.extend(drain_messages(&mut chat));
             messages == ["hello"]
         });
 
         world.partition(&["a"], &["b", "c"]);
         write(world, 2);
-        world.until("both sides consider each other Down", LONG, |world| {
+        world.until("both sides consider each other Down", TIMEOUT, |world| {
             world.state_of("b", "a") == Some(MemberState::Down) && world.state_of("a", "c") == Some(MemberState::Down)
         });
         world.heal();
@@ -46,10 +46,10 @@ fn history(seed: u64) -> Trace {
 
         let second_c = world.node("c").me();
         assert!(second_c.incarnation > first_c.incarnation);
-        world.until("the entries of the first c are dropped", LONG, |world| {
-            NAMES.iter().all(|node| owned_rows(world, node, first_c.origin()) == 0)
+        world.until("the entries of the first c are dropped", TIMEOUT, |world| {
+            NAMES.iter().all(|node| owned_entries(world, node, first_c.origin()) == 0)
         });
-        check_end(world);
+        assert_final_state(world);
         world.trace()
     })
 }
@@ -68,7 +68,7 @@ fn write(world: &mut World, round: i64) {
     }
 }
 
-fn check_end(world: &World) {
+fn assert_final_state(world: &World) {
     assert!(world.is_settled(), "{world:?}");
     for node in NAMES {
         assert_eq!(members(world, node, "lobby"), set(&["a1", "a2", "b1", "b2", "c1", "c2"]), "on {node}");
@@ -97,12 +97,12 @@ fn one_seed_gives_one_history_and_another_seed_another() {
 fn two_processes_give_the_same_history() {
     for seed in [3, 4] {
         let here = format!("{:016x}", history(seed).hash());
-        assert_eq!(in_another_process(seed), here, "seed {seed}");
+        assert_eq!(hash_in_subprocess(seed), here, "seed {seed}");
     }
 }
 
 /// Memory addresses differ between processes, and a history must not depend on them.
-fn in_another_process(seed: u64) -> String {
+fn hash_in_subprocess(seed: u64) -> String {
     let output = Command::new(std::env::current_exe().unwrap())
         .args(["determinism::a_history_is_printed", "--exact", "--ignored", "--nocapture"])
         .env(SEED_VARIABLE, seed.to_string())

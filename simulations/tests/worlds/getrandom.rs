@@ -15,7 +15,7 @@ use toml::Value;
 type Package = (String, String);
 
 /// Packages that are not simulated, whose dependencies are not followed.
-const OUTSIDE: [&str; 4] = ["rcgen", "redis", "ring", "rustls"];
+const NOT_SIMULATED: [&str; 4] = ["rcgen", "redis", "ring", "rustls"];
 
 #[test]
 fn nothing_that_is_simulated_depends_on_getrandom_0_2() {
@@ -29,7 +29,7 @@ fn nothing_that_is_simulated_depends_on_getrandom_0_2() {
     let mut queue = VecDeque::from([root]);
     while let Some(package) = queue.pop_front() {
         for dependency in &dependencies[&package] {
-            if !OUTSIDE.contains(&dependency.0.as_str()) && !reached.contains_key(dependency) {
+            if !NOT_SIMULATED.contains(&dependency.0.as_str()) && !reached.contains_key(dependency) {
                 reached.insert(dependency.clone(), Some(package.clone()));
                 queue.push_back(dependency.clone());
             }
@@ -48,15 +48,15 @@ fn dependencies(lock: &Value) -> BTreeMap<Package, BTreeSet<Package>> {
     let packages = lock["package"].as_array().unwrap();
     let text = |value: &Value, key: &str| value[key].as_str().unwrap().to_owned();
     let all: Vec<Package> = packages.iter().map(|package| (text(package, "name"), text(package, "version"))).collect();
-    let named = |dependency: &Value| {
-        let mut words = dependency.as_str().unwrap().split(' ');
-        let (name, version) = (words.next().unwrap(), words.next());
-        let fits = |package: &&Package| package.0 == name && version.is_none_or(|version| package.1 == version);
-        all.iter().find(fits).unwrap().clone()
+    let resolve = |dependency: &Value| {
+        let mut parts = dependency.as_str().unwrap().split(' ');
+        let (name, version) = (parts.next().unwrap(), parts.next());
+        let is_match = |package: &&Package| package.0 == name && version.is_none_or(|version| package.1 == version);
+        all.iter().find(is_match).unwrap().clone()
     };
     let needs = |package: &Value| {
         let listed = package.get("dependencies").and_then(Value::as_array);
-        listed.into_iter().flatten().map(named).collect()
+        listed.into_iter().flatten().map(resolve).collect()
     };
     all.iter().cloned().zip(packages.iter().map(needs)).collect()
 }

@@ -4,10 +4,10 @@ use futures::FutureExt;
 use headcount::{Presence, ReadyBy};
 use headcount_simulations::Simulation;
 
-use crate::reading::{LONG, members, set, value};
+use crate::inspect::{TIMEOUT, members, set, value};
 use crate::seeds::seeds;
 
-const ROWS: usize = 6_000;
+const ENTRIES: usize = 6_000;
 
 #[test]
 fn a_late_joiner_gets_a_snapshot_after_the_logs_are_pruned() {
@@ -15,9 +15,9 @@ fn a_late_joiner_gets_a_snapshot_after_the_logs_are_pruned() {
         Simulation::of(["a", "b", "late"]).seed(seed).run(|world| {
             world.boot("a");
             world.boot("b");
-            world.until("a and b are ready", LONG, |world| world.is_ready("a") && world.is_ready("b"));
+            world.until("a and b are ready", TIMEOUT, |world| world.is_ready("a") && world.is_ready("b"));
             world.on("a", async |presence| {
-                for n in 0..ROWS {
+                for n in 0..ENTRIES {
                     presence.sadd("players", format!("player {n}")).await.unwrap();
                     presence.hset("names", n.to_string(), format!("name {n}")).await.unwrap();
                 }
@@ -27,19 +27,19 @@ fn a_late_joiner_gets_a_snapshot_after_the_logs_are_pruned() {
                 presence.incrby("games", 42).await.unwrap();
             });
             world.settle();
-            world.until("the logs are pruned", LONG, |world| {
+            world.until("the logs are pruned", TIMEOUT, |world| {
                 ["a", "b"].iter().all(|node| world.node(node).stats().presence.oplog_bytes == 0)
             });
 
             world.boot("late");
             let mut written = 0;
-            world.until("late is ready", LONG, |world| {
+            world.until("late is ready", TIMEOUT, |world| {
                 // The others keep writing while it loads.
                 written += 1;
                 world.read("b", async |presence| presence.incr("during").await.unwrap());
                 world.is_ready("late")
             });
-            assert_eq!(members(world, "late", "players").len(), ROWS - 1, "all of it is there when it is ready");
+            assert_eq!(members(world, "late", "players").len(), ENTRIES - 1, "all of it is there when it is ready");
             world.settle();
             let late = world.node("late").stats().presence;
             assert_eq!(late.snapshots_loaded, 1);
@@ -76,7 +76,7 @@ fn a_restarted_sole_seed_is_found_by_survivors_before_it_is_ready() {
             world.settle();
             world.crash("a");
             world.boot("a");
-            world.until("a is ready", LONG, |world| world.is_ready("a"));
+            world.until("a is ready", TIMEOUT, |world| world.is_ready("a"));
             let how = world.node("a").ready().now_or_never().unwrap().unwrap().how;
             assert!(matches!(how, ReadyBy::Synchronised { .. }), "{how:?}");
             world.on("a", async |presence| assert!(!presence.set_nx("lock", "a").await.unwrap()));

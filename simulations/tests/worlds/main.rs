@@ -1,9 +1,9 @@
 //! Small simulations of whole nodes, one file for each topic.
 //!
 //! - `determinism`, `getrandom`: one seed, one history
-//! - `joining`, `leaving`, `death`, `partition`: membership changes, and their effect on entries
+//! - `joining`, `leaving`, `crashes`, `partition`: membership changes, and their effect on entries
 //! - `deploy`: starts and rolling restarts
-//! - `disks`: clusters that lose power
+//! - `persistence`: clusters that lose power
 //! - `clocks`: wrong clocks; `log`: what the warnings blame
 //! - `actors`: hosted actors, matchmaking, locks and leaderboards
 //! - `mistakes`: errors in a scenario, reported at its own line
@@ -12,7 +12,7 @@
 //! - `topics`: messages
 //! - `requests`: requests between nodes; `rooms`: sockets and packets to them
 //! - `storm`: all of it at random
-//! - `reading`, `seeds`: shared helpers
+//! - `inspect`, `seeds`: shared helpers
 
 // All of this is test code, its helpers too.
 #![allow(clippy::unwrap_used)]
@@ -20,18 +20,18 @@
 mod actors;
 mod clocks;
 mod cold_seeds;
-mod death;
+mod crashes;
 mod deploy;
 mod determinism;
-mod disks;
 mod getrandom;
+mod inspect;
 mod joining;
 mod leaving;
 mod log;
 mod mistakes;
 mod partition;
+mod persistence;
 mod plans;
-mod reading;
 mod requests;
 mod rooms;
 mod seeds;

@@ -3,7 +3,7 @@
 use headcount::{MemberState, Presence};
 use headcount_simulations::{Simulation, World};
 
-use crate::reading::{LONG, field, members, owned_rows, secs, set, value};
+use crate::inspect::{TIMEOUT, field, members, owned_entries, secs, set, value};
 use crate::seeds::seeds;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -59,18 +59,18 @@ fn owned_entries_are_hidden_in_a_partition_and_return_within_two_seconds() {
             }
             world.settle();
             world.partition(&["c"], &["a", "b"]);
-            let took = world.until("each side sees only itself", LONG, |world| {
+            let elapsed = world.until("each side sees only itself", TIMEOUT, |world| {
                 members(world, "c", "online") == set(&["c"])
                     && members(world, "a", "online") == set(&["a", "b"])
                     && members(world, "b", "online") == set(&["a", "b"])
             });
-            assert!(took < secs(5), "hidden after {took:?}");
+            assert!(elapsed < secs(5), "hidden after {elapsed:?}");
             world.run_for(secs(30));
             world.heal();
-            let took = world.until("everybody is seen again", LONG, |world| {
+            let elapsed = world.until("everybody is seen again", TIMEOUT, |world| {
                 NAMES.iter().all(|node| members(world, node, "online") == set(&NAMES))
             });
-            assert!(took <= secs(2), "seed {seed}: shown again after {took:?}");
+            assert!(elapsed <= secs(2), "seed {seed}: shown again after {elapsed:?}");
             world.settle();
         });
     }
@@ -93,17 +93,19 @@ fn a_timed_out_node_rejoins_with_a_new_incarnation_and_its_owned_entries() {
             world.settle();
             let before = world.node("c").me();
             world.partition(&["c"], &["a", "b"]);
-            world.until("c is Gone for a and b, and they for c", LONG, |world| {
+            world.until("c is Gone for a and b, and they for c", TIMEOUT, |world| {
                 ["a", "b"].iter().all(|node| {
                     world.state_of("c", node).is_none()
                         && world.state_of(node, "c").is_none()
-                        && owned_rows(world, node, before.origin()) == 0
+                        && owned_entries(world, node, before.origin()) == 0
                 })
             });
             world.on("c", async |presence| presence.owned().sadd("online", "c's late guest").await.unwrap());
             world.on("a", async |presence| presence.srem("lobby", "c").await.unwrap());
             world.heal();
-            world.until("c has a new incarnation", LONG, |world| world.node("c").me().incarnation > before.incarnation);
+            world.until("c has a new incarnation", TIMEOUT, |world| {
+                world.node("c").me().incarnation > before.incarnation
+            });
             world.settle();
 
             let origin = world.node("c").me().origin();
@@ -115,8 +117,8 @@ fn a_timed_out_node_rejoins_with_a_new_incarnation_and_its_owned_entries() {
                     assert_eq!(value(world, node, &format!("address:{name}")).as_deref(), Some(name), "on {node}");
                 }
                 assert_eq!(value(world, node, "seats").as_deref(), Some("15"), "on {node}: each owner's part, once");
-                assert_eq!(owned_rows(world, node, before.origin()), 0, "on {node}");
-                assert_eq!(owned_rows(world, node, origin), 5, "on {node}");
+                assert_eq!(owned_entries(world, node, before.origin()), 0, "on {node}");
+                assert_eq!(owned_entries(world, node, origin), 5, "on {node}");
                 assert!(world.state_of(node, "a").is_some_and(|state| state == MemberState::Up));
             }
         });
@@ -129,16 +131,17 @@ fn a_timed_out_node_rejoins_with_a_new_incarnation_and_its_owned_entries() {
 fn after_a_heal_the_nodes_agree_on_one_connection() {
     for seed in seeds(&[1, 2, 3]) {
         Simulation::of(["a", "b"]).seed(seed).run(|world| {
-            let made = |world: &World| ["a", "b"].map(|node| world.node(node).stats().cluster.links_established);
+            let links_established =
+                |world: &World| ["a", "b"].map(|node| world.node(node).stats().cluster.links_established);
             world.start_all();
             world.settle();
-            let before = made(world);
+            let before = links_established(world);
             world.partition(&["a"], &["b"]);
             world.run_for(secs(10));
             world.heal();
             world.settle();
             world.run_for(secs(5));
-            let [a, b] = made(world);
+            let [a, b] = links_established(world);
             assert_eq!(b, before[1] + 1);
             assert!((1..=2).contains(&(a - before[0])), "{before:?}, then {a} and {b}");
         });

@@ -7,10 +7,10 @@ use headcount::{MemberState, Presence};
 use headcount_simulations::plan::{Fault, FaultKind, Plan, Settings};
 use headcount_simulations::scenarios::by_name;
 use headcount_simulations::stage::Stage;
-use headcount_simulations::trial::{Trial, Where};
+use headcount_simulations::trial::{Trial, WorldKind};
 use headcount_simulations::{Simulation, World};
 
-use crate::reading::{LONG, members, value};
+use crate::inspect::{TIMEOUT, members, value};
 use crate::seeds::seeds;
 
 const NODES: usize = 3;
@@ -24,33 +24,33 @@ fn plan(seed: u64) -> Plan {
 #[test]
 fn every_node_that_is_called_before_quiescence_is_running() {
     let plan = by_name("split-brain").unwrap().plan(0, NODES, Duration::from_mins(1));
-    let trial = Trial::of(&plan, Where::Full);
+    let trial = Trial::of(&plan, WorldKind::Full);
     assert!(trial.is_good(), "{:?}", trial.verdicts);
     let history = trial.history.unwrap();
-    let asked = || history.asked.iter().filter(|asked| asked.at < history.calm_at);
-    assert!(asked().count() > 0 && asked().all(|asked| asked.process.is_some()));
+    let calls = || history.asked.iter().filter(|calls| calls.at < history.calm_at);
+    assert!(calls().count() > 0 && calls().all(|calls| calls.process.is_some()));
     assert!(
         history.samples.iter().any(|sample| sample.at < history.calm_at && sample.nodes.iter().all(Option::is_some))
     );
 }
 
 /// Runs a scenario in the world of a plan, once all nodes are ready.
-fn on_stage<T: Send>(seed: u64, story: impl FnOnce(&mut World) -> T + Send) -> T {
+fn run_scenario<T: Send>(seed: u64, scenario: impl FnOnce(&mut World) -> T + Send) -> T {
     Simulation::of_plan(&plan(seed)).run(|world| {
-        world.until("all are ready", LONG, |world| {
-            (0..NODES).all(|node| world.look(node).is_some_and(|look| look.ready))
+        world.until("all are ready", TIMEOUT, |world| {
+            (0..NODES).all(|node| world.look(node).is_some_and(|observed| observed.ready))
         });
         world.settle();
-        story(world)
+        scenario(world)
     })
 }
 
-fn pass(world: &mut World, ms: u64) {
+fn advance(world: &mut World, ms: u64) {
     let until = world.now_ms() + ms;
     world.advance_to(until);
 }
 
-fn occurred(world: &World, kind: FaultKind) -> u64 {
+fn fault_count(world: &World, kind: FaultKind) -> u64 {
     Stage::occurred(world).get(&kind).copied().unwrap_or_default()
 }
 
@@ -58,10 +58,13 @@ fn occurred(world: &World, kind: FaultKind) -> u64 {
 fn write(world: &mut World, ms: u64) {
     for round in 0..ms / 100 {
         for node in 0..NODES {
-            let Some(look) = world.look(node) else { continue };
-            world.run(node, Box::pin(async move { drop(look.presence.sadd("set", format!("{node} {round}")).await) }));
+            let Some(observed) = world.look(node) else { continue };
+            world.run(
+                node,
+                Box::pin(async move { drop(observed.presence.sadd("set", format!("{node} {round}")).await) }),
+            );
         }
-        pass(world, 100);
+        advance(world, 100);
     }
 }
 
@@ -88,17 +91,17 @@ fn faults() -> Vec<(FaultKind, Vec<Fault>)> {
 
 #[test]
 fn throttled_data_arrives_soon_after_the_bandwidth_limit_is_lifted() {
-    for ends in [|world: &mut World| world.inject(&Fault::Widen { from: 0, to: 1 }), Stage::heal] {
-        on_stage(1, |world| {
+    for end_fault in [|world: &mut World| world.inject(&Fault::Widen { from: 0, to: 1 }), Stage::heal] {
+        run_scenario(1, |world| {
             for from in [0, 2] {
                 world.inject(&Fault::Narrow { from, to: 1, bytes_per_second: 200 });
             }
-            let look = world.look(0).unwrap();
-            let job = async move { drop(look.presence.set("long", &vec![b'x'; 50_000]).await) };
+            let observed = world.look(0).unwrap();
+            let job = async move { drop(observed.presence.set("long", &vec![b'x'; 50_000]).await) };
             world.run(0, Box::pin(job));
-            pass(world, 2_000);
+            advance(world, 2_000);
             assert_eq!(value(world, "n1", "long"), None);
-            ends(world);
+            end_fault(world);
             world.until("it arrives", Duration::from_millis(200), |world| value(world, "n1", "long").is_some());
         });
     }
@@ -107,30 +110,34 @@ fn throttled_data_arrives_soon_after_the_bandwidth_limit_is_lifted() {
 #[test]
 fn after_each_kind_of_fault_all_that_run_agree_and_the_fault_was_counted() {
     for (kind, faults) in faults() {
-        let again = |_: usize| {
-            on_stage(1, |world| {
+        let run_once = |_: usize| {
+            run_scenario(1, |world| {
                 for fault in &faults {
                     world.inject(fault);
                 }
                 write(world, 6_000);
-                assert!(occurred(world, kind) > 0, "{kind:?}: {:?}", Stage::occurred(world));
+                assert!(fault_count(world, kind) > 0, "{kind:?}: {:?}", Stage::occurred(world));
                 Stage::heal(world);
                 for node in 0..NODES {
                     world.inject(&Fault::Start { node });
                 }
-                world.until("all are ready", LONG, |world| {
-                    (0..NODES).all(|n| world.look(n).is_some_and(|look| look.ready))
+                world.until("all are ready", TIMEOUT, |world| {
+                    (0..NODES).all(|n| world.look(n).is_some_and(|observed| observed.ready))
                 });
                 world.settle();
                 let stopped =
                     matches!(kind, FaultKind::Crash | FaultKind::PowerOff | FaultKind::Leave | FaultKind::Pause);
-                let least = if stopped { 120 } else { 180 };
-                assert!(members(world, "n0", "set").len() >= least, "{kind:?}: {}", members(world, "n0", "set").len());
+                let min_members = if stopped { 120 } else { 180 };
+                assert!(
+                    members(world, "n0", "set").len() >= min_members,
+                    "{kind:?}: {}",
+                    members(world, "n0", "set").len()
+                );
                 assert!(world.carried().frames > 100 && world.carried().datagrams > 100, "{:?}", world.carried());
                 world.trace_hash()
             })
         };
-        assert_eq!(again(0), again(1), "{kind:?}");
+        assert_eq!(run_once(0), run_once(1), "{kind:?}");
     }
 }
 
@@ -141,12 +148,12 @@ fn an_interrupted_snapshot_is_still_loaded() {
         plan.settings.oplog_bytes = 20_000;
         Simulation::of_plan(&plan).run(|world| {
             world.inject(&Fault::Crash { node: 2 });
-            world.until("two are ready", LONG, |world| {
-                (0..2).all(|node| world.look(node).is_some_and(|look| look.ready))
+            world.until("two are ready", TIMEOUT, |world| {
+                (0..2).all(|node| world.look(node).is_some_and(|observed| observed.ready))
             });
             world.on("n0", async |presence| {
-                for row in 0..2_000 {
-                    presence.hset("rows", row.to_string(), "x".repeat(50)).await.unwrap();
+                for entry in 0..2_000 {
+                    presence.hset("rows", entry.to_string(), "x".repeat(50)).await.unwrap();
                 }
             });
             world.settle();
@@ -154,9 +161,9 @@ fn an_interrupted_snapshot_is_still_loaded() {
                 world.inject(&Fault::BreakSnapshot { from, to: 2 });
             }
             world.inject(&Fault::Start { node: 2 });
-            world.until("the third is ready", LONG, |world| world.look(2).is_some_and(|look| look.ready));
+            world.until("the third is ready", TIMEOUT, |world| world.look(2).is_some_and(|observed| observed.ready));
             world.settle();
-            assert!(occurred(world, FaultKind::BreakSnapshot) > 0, "{:?}", Stage::occurred(world));
+            assert!(fault_count(world, FaultKind::BreakSnapshot) > 0, "{:?}", Stage::occurred(world));
             assert_eq!(world.read("n2", async |presence| presence.hlen("rows").await.unwrap()), 2_000);
         });
     }
@@ -165,25 +172,25 @@ fn an_interrupted_snapshot_is_still_loaded() {
 #[test]
 fn a_one_way_cut_is_detected_and_heals() {
     for seed in seeds(&[]) {
-        on_stage(seed, |world| {
+        run_scenario(seed, |world| {
             world.inject(&Fault::Cut { from: 0, to: 1 });
-            world.until("n1 considers n0 Down or has no link", LONG, |world| {
-                let look = world.look(1).unwrap();
-                look.linked.len() < 2 || look.members.iter().any(|(_, state)| *state == MemberState::Down)
+            world.until("n1 considers n0 Down or has no link", TIMEOUT, |world| {
+                let observed = world.look(1).unwrap();
+                observed.linked.len() < 2 || observed.members.iter().any(|(_, state)| *state == MemberState::Down)
             });
             world.on("n0", async |presence| presence.set("key", "by way of n2").await.unwrap());
-            world.until("n1 receives it from n2", LONG, |world| value(world, "n1", "key").is_some());
+            world.until("n1 receives it from n2", TIMEOUT, |world| value(world, "n1", "key").is_some());
             world.inject(&Fault::Mend { from: 0, to: 1 });
             world.settle();
-            assert_eq!(occurred(world, FaultKind::Mend), 1);
-            assert!(occurred(world, FaultKind::Cut) > 0);
+            assert_eq!(fault_count(world, FaultKind::Mend), 1);
+            assert!(fault_count(world, FaultKind::Cut) > 0);
         });
     }
 }
 
 #[test]
 fn a_fault_that_does_not_apply_to_the_nodes_state_does_nothing() {
-    on_stage(1, |world| {
+    run_scenario(1, |world| {
         world.inject(&Fault::Start { node: 0 });
         world.inject(&Fault::Resume { node: 0 });
         world.inject(&Fault::Mend { from: 0, to: 1 });
@@ -200,15 +207,15 @@ fn a_fault_that_does_not_apply_to_the_nodes_state_does_nothing() {
 
 #[test]
 fn a_paused_process_is_seen_as_paused_and_its_jobs_wait() {
-    on_stage(1, |world| {
+    run_scenario(1, |world| {
         world.inject(&Fault::Pause { node: 1 });
         assert!(world.look(1).unwrap().paused);
         let presence = world.look(1).unwrap().presence;
         assert!(world.run(1, Box::pin(async move { drop(presence.set("key", "late").await) })));
-        pass(world, 1_000);
+        advance(world, 1_000);
         assert_eq!(value(world, "n1", "key"), None);
         world.inject(&Fault::Resume { node: 1 });
-        pass(world, 100);
+        advance(world, 100);
         assert_eq!(value(world, "n1", "key").as_deref(), Some("late"));
     });
 }

@@ -6,16 +6,16 @@ use headcount::{Asked, RequestError};
 use headcount_simulations::{Server, ServerResult, Simulation, World};
 use tokio::time::Instant;
 
-use crate::reading::{LONG, secs};
+use crate::inspect::{TIMEOUT, secs};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
 /// Replies with the number of requests that this node has received.
-async fn counting(server: Server) -> ServerResult {
-    let mut asked = 0;
+async fn counting_server(server: Server) -> ServerResult {
+    let mut requests_served = 0;
     let count = move |_: Asked<String>| {
-        asked += 1;
-        async move { asked }
+        requests_served += 1;
+        async move { requests_served }
     };
     let _serving = server.node().requests().serve("count", count).await?;
     std::future::pending().await
@@ -50,29 +50,29 @@ fn links(world: &World, node: &str) -> usize {
 
 #[test]
 fn a_partition_ends_the_wait_for_those_behind_it_and_after_a_heal_all_reply() {
-    Simulation::of(NAMES).seed(1).node(counting).run_twice(|world| {
+    Simulation::of(NAMES).seed(1).node(counting_server).run_twice(|world| {
         world.start_all();
         world.settle();
-        world.until("a knows that all serve it", LONG, |world| world.node("a").requests().nodes("count").len() == 3);
-        let (all, took) = ask_all(world, "a");
+        world.until("a knows that all serve it", TIMEOUT, |world| world.node("a").requests().nodes("count").len() == 3);
+        let (all, elapsed) = ask_all(world, "a");
         assert_eq!(counts(&all), [("a", Some(1)), ("b", Some(1)), ("c", Some(1))]);
-        assert!(took < secs(1), "{took:?}");
+        assert!(elapsed < secs(1), "{elapsed:?}");
 
         world.partition(&["a"], &["c"]);
-        let (all, took) = ask_all(world, "a");
+        let (all, elapsed) = ask_all(world, "a");
         assert_eq!(counts(&all), [("a", Some(2)), ("b", Some(2)), ("c", None)]);
         assert!(matches!(&all[2].1, Err(RequestError::Lost { .. })), "{all:?}");
-        assert!(took < secs(10), "long before the deadline: {took:?}");
+        assert!(elapsed < secs(10), "long before the deadline: {elapsed:?}");
 
         // Until then the old link would be counted, although it may turn out to have timed out after the heal.
-        world.until("both have closed their link", LONG, |world| links(world, "a") == 1 && links(world, "c") == 1);
+        world.until("both have closed their link", TIMEOUT, |world| links(world, "a") == 1 && links(world, "c") == 1);
         let (all, _) = ask_all(world, "c");
         assert_eq!(counts(&all)[1..], [("b", Some(3)), ("c", Some(2))], "{all:?}");
 
         world.heal();
-        world.until("all are linked again", LONG, |world| NAMES.iter().all(|node| links(world, node) == 2));
-        let (all, took) = ask_all(world, "a");
+        world.until("all are linked again", TIMEOUT, |world| NAMES.iter().all(|node| links(world, node) == 2));
+        let (all, elapsed) = ask_all(world, "a");
         assert_eq!(counts(&all), [("a", Some(3)), ("b", Some(4)), ("c", Some(3))], "{all:?}");
-        assert!(took < secs(1), "{took:?}");
+        assert!(elapsed < secs(1), "{elapsed:?}");
     });
 }

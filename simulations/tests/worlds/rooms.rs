@@ -6,7 +6,7 @@ use headcount::{Presence as _, SocketEvent};
 use headcount_simulations::{Server, ServerResult, Simulation, World};
 use tokio::time::Instant;
 
-use crate::reading::{LONG, secs};
+use crate::inspect::{TIMEOUT, secs};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
@@ -16,13 +16,13 @@ async fn serve(server: Server) -> ServerResult {
     let rooms = server.node().rooms("/").await?;
     let mut socket = rooms.connect(&name, "").await?;
     socket.join("all").await?;
-    let mut kept = Vec::new();
+    let mut unanswered = Vec::new();
     while let Some(event) = socket.recv().await {
         // A gap reports a broken link.
         let SocketEvent::Packet(packet) = event else { continue };
         server.presence().rpush(format!("heard:{name}"), packet.payload.clone()).await?;
         if name == "c" && packet.payload == "be silent" {
-            kept.push(packet);
+            unanswered.push(packet);
         } else {
             packet.reply(name.clone());
         }
@@ -36,9 +36,9 @@ fn sockets(world: &World, node: &str) -> Vec<String> {
     world.read(node, async move |_| rooms.rooms("/").await.unwrap().sockets("all").await.unwrap())
 }
 
-fn heard(world: &World, by: &str) -> Vec<String> {
-    let heard = world.read("a", async |presence| presence.lrange(format!("heard:{by}"), 0, -1).await.unwrap());
-    heard.iter().map(|packet| String::from_utf8_lossy(packet).into_owned()).collect()
+fn received_packets(world: &World, node: &str) -> Vec<String> {
+    let received = world.read("a", async |presence| presence.lrange(format!("heard:{node}"), 0, -1).await.unwrap());
+    received.iter().map(|packet| String::from_utf8_lossy(packet).into_owned()).collect()
 }
 
 /// Sends a packet from a node. Returns the sockets that replied, the nodes that did not finish, and the elapsed time.
@@ -63,21 +63,21 @@ fn both_sides_of_a_partition_continue_and_a_crash_ends_the_wait_for_acks() {
     Simulation::of(NAMES).seed(1).node(serve).run_twice(|world| {
         world.start_all();
         world.settle();
-        world.until("all know all sockets", LONG, |world| NAMES.iter().all(|node| sockets(world, node) == NAMES));
-        let (replied, missing, took) = ask(world, "a", "first");
+        world.until("all know all sockets", TIMEOUT, |world| NAMES.iter().all(|node| sockets(world, node) == NAMES));
+        let (replied, missing, elapsed) = ask(world, "a", "first");
         assert_eq!((replied, missing), (NAMES.map(String::from).into(), vec![]));
-        assert!(took < secs(1), "{took:?}");
+        assert!(elapsed < secs(1), "{elapsed:?}");
 
         world.partition(&["a"], &["b", "c"]);
-        world.until("each side knows its own", LONG, |world| {
+        world.until("each side knows its own", TIMEOUT, |world| {
             sockets(world, "a") == ["a"] && sockets(world, "b") == ["b", "c"] && sockets(world, "c") == ["b", "c"]
         });
         assert_eq!(ask(world, "a", "alone").0, ["a"]);
         assert_eq!(ask(world, "b", "together").0, ["b", "c"]);
         world.heal();
-        world.until("all know all again", LONG, |world| NAMES.iter().all(|node| sockets(world, node) == NAMES));
+        world.until("all know all again", TIMEOUT, |world| NAMES.iter().all(|node| sockets(world, node) == NAMES));
 
-        let asked = world.now();
+        let sent_at = world.now();
         let from = world.node("a");
         world.on("a", async move |presence| {
             let rooms = from.rooms("/").await.unwrap();
@@ -89,21 +89,23 @@ fn both_sides_of_a_partition_continue_and_a_crash_ends_the_wait_for_acks() {
                 presence.set("missing", missing.join(" ")).await.unwrap();
             });
         });
-        world.until("c has it", LONG, |world| heard(world, "c").last().is_some_and(|last| last == "be silent"));
+        world.until("c has it", TIMEOUT, |world| {
+            received_packets(world, "c").last().is_some_and(|last| last == "be silent")
+        });
         world.crash("c");
         world.until("the wait has ended", secs(10), |world| {
             world
                 .read("a", async |presence| presence.get("missing").await.unwrap())
                 .is_some_and(|missing| missing == "c")
         });
-        assert!(world.now() < asked + secs(20), "long before the deadline");
-        world.until("c is in no room", LONG, |world| {
+        assert!(world.now() < sent_at + secs(20), "long before the deadline");
+        world.until("c is in no room", TIMEOUT, |world| {
             sockets(world, "a") == ["a", "b"] && sockets(world, "b") == ["a", "b"]
         });
 
-        assert_eq!(heard(world, "a"), ["first", "alone", "be silent"]);
-        assert_eq!(heard(world, "b"), ["first", "together", "be silent"]);
-        assert_eq!(heard(world, "c"), ["first", "together", "be silent"]);
+        assert_eq!(received_packets(world, "a"), ["first", "alone", "be silent"]);
+        assert_eq!(received_packets(world, "b"), ["first", "together", "be silent"]);
+        assert_eq!(received_packets(world, "c"), ["first", "together", "be silent"]);
     });
 }
 
@@ -111,7 +113,7 @@ fn both_sides_of_a_partition_continue_and_a_crash_ends_the_wait_for_acks() {
 fn when_a_join_has_returned_the_packets_of_every_node_reach_the_socket() {
     Simulation::of(NAMES).node(serve).run(|world| {
         world.start_all();
-        world.until("all sockets are there", LONG, |world| NAMES.iter().all(|node| sockets(world, node).len() == 3));
+        world.until("all sockets are there", TIMEOUT, |world| NAMES.iter().all(|node| sockets(world, node).len() == 3));
         world.slow_link("b", "c", secs(1) / 5..secs(1) / 5);
         // The socket is on another node than the caller, and then on the caller's own.
         for caller in ["a", "b"] {
@@ -119,6 +121,6 @@ fn when_a_join_has_returned_the_packets_of_every_node_reach_the_socket() {
             world.on(caller, async move |_| joiner.rooms("/").await.unwrap().to("b").join(room()).await.unwrap());
             world.on("c", async move |_| sender.rooms("/").await.unwrap().to(room()).broadcast(caller).await.unwrap());
         }
-        world.until("both have arrived", secs(2), |world| heard(world, "b") == ["a", "b"]);
+        world.until("both have arrived", secs(2), |world| received_packets(world, "b") == ["a", "b"]);
     });
 }

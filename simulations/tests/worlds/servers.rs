@@ -8,12 +8,12 @@ use std::time::Duration;
 use headcount::Presence;
 use headcount_simulations::{Server, ServerResult, Simulation, World};
 
-use crate::reading::{LONG, members, secs, set, value};
+use crate::inspect::{TIMEOUT, members, secs, set, value};
 
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Records each of its starts, and then counts the seconds.
-async fn counting(server: Server) -> ServerResult {
+async fn counting_server(server: Server) -> ServerResult {
     let presence = server.presence();
     presence.sadd("starts", format!("{} {}", server.name(), server.start())).await?;
     presence.owned().sadd("here", server.name()).await?;
@@ -23,19 +23,19 @@ async fn counting(server: Server) -> ServerResult {
     }
 }
 
-fn seconds(world: &World, of: &str) -> u64 {
-    value(world, "n0", &format!("seconds:{of}")).map_or(0, |seconds| seconds.parse().unwrap())
+fn seconds(world: &World, node: &str) -> u64 {
+    value(world, "n0", &format!("seconds:{node}")).map_or(0, |seconds| seconds.parse().unwrap())
 }
 
 /// The panic message of a simulation that must fail.
-fn failure(fails: impl FnOnce()) -> String {
+fn panic_message(fails: impl FnOnce()) -> String {
     let panic = catch_unwind(AssertUnwindSafe(fails)).expect_err("it must fail");
     panic.downcast_ref::<String>().cloned().unwrap_or_default()
 }
 
 #[test]
 fn a_server_runs_in_each_process_of_its_machine_and_ends_with_it() {
-    Simulation::new(1).nodes(3).node(counting).run(|world| {
+    Simulation::new(1).nodes(3).node(counting_server).run(|world| {
         world.start_all();
         world.run_for(secs(10));
         world.crash("n2");
@@ -54,7 +54,7 @@ fn a_server_runs_in_each_process_of_its_machine_and_ends_with_it() {
 
 #[test]
 fn a_server_is_dropped_when_its_node_leaves_and_nothing_keeps_running() {
-    Simulation::new(9).nodes(3).node(counting).run_twice(|world| {
+    Simulation::new(9).nodes(3).node(counting_server).run_twice(|world| {
         world.start_all();
         world.run_for(secs(5));
         let report = world.leave("n2");
@@ -90,19 +90,19 @@ fn a_server_that_uses_its_node_until_the_end_leaves_without_an_error() {
 
 #[test]
 fn a_paused_process_is_presumed_dead_and_resumes_with_the_same_identity() {
-    Simulation::new(2).nodes(3).node(counting).run(|world| {
+    Simulation::new(2).nodes(3).node(counting_server).run(|world| {
         world.start_all();
         world.run_for(secs(5));
         let before = world.node("n2").me();
         world.pause("n2");
         world.run_for(SECOND);
         let counted = seconds(world, "n2");
-        world.until("its entries are hidden", LONG, |world| members(world, "n0", "here") == set(&["n0", "n1"]));
+        world.until("its entries are hidden", TIMEOUT, |world| members(world, "n0", "here") == set(&["n0", "n1"]));
         world.run_for(secs(20));
         assert_eq!(seconds(world, "n2"), counted);
         world.resume("n2");
         world.until("its entries are visible again", secs(4), |world| members(world, "n0", "here").len() == 3);
-        world.until("it resumes counting", LONG, |world| seconds(world, "n2") > counted);
+        world.until("it resumes counting", TIMEOUT, |world| seconds(world, "n2") > counted);
         assert_eq!(world.node("n2").me(), before);
     });
 }
@@ -119,7 +119,7 @@ fn a_one_way_cut_delays_only_that_direction() {
         assert_eq!(members(world, "n0", "set").len(), 2);
         assert_eq!(members(world, "n1", "set"), set(&["from n1"]));
         world.mend("n0", "n1");
-        let took = world.until("n1 has it", LONG, |world| members(world, "n1", "set").len() == 2);
+        let took = world.until("n1 has it", TIMEOUT, |world| members(world, "n1", "set").len() == 2);
         assert!(took < SECOND, "the connection has outlived the cut: {took:?}");
     });
 }
@@ -164,7 +164,7 @@ fn slow_lossy_and_repeating_links_delay_and_lose_nothing() {
 
 #[test]
 fn a_server_error_fails_the_simulation_with_its_message() {
-    let said = failure(|| {
+    let message = panic_message(|| {
         Simulation::new(5)
             .nodes(2)
             .node(|server| async move {
@@ -176,12 +176,15 @@ fn a_server_error_fails_the_simulation_with_its_message() {
                 world.run_for(secs(60));
             });
     });
-    assert!(said.contains("the server of n1 failed: the map is missing") && said.contains("seed 5 at 3."), "{said}");
+    assert!(
+        message.contains("the server of n1 failed: the map is missing") && message.contains("seed 5 at 3."),
+        "{message}"
+    );
 }
 
 #[test]
 fn a_server_panic_fails_the_simulation_with_its_message() {
-    let said = failure(|| {
+    let message = panic_message(|| {
         let server = async |server: Server| -> ServerResult {
             assert!(server.start() == 1, "started {} times", server.start());
             Ok(())
@@ -191,13 +194,13 @@ fn a_server_panic_fails_the_simulation_with_its_message() {
             world.restart("n1");
         });
     });
-    assert!(said.contains("the server of n1 failed: it panicked: started 2 times"), "{said}");
-    assert!(said.contains("n1 crashes"), "the scenario's steps are reported: {said}");
+    assert!(message.contains("the server of n1 failed: it panicked: started 2 times"), "{message}");
+    assert!(message.contains("n1 crashes"), "the scenario's steps are reported: {message}");
 }
 
 #[test]
 fn a_deterministic_server_passes_run_twice() {
-    let story = |world: &mut World| {
+    let scenario = |world: &mut World| {
         world.start_all();
         world.pause("n1");
         world.run_for(secs(6));
@@ -207,17 +210,17 @@ fn a_deterministic_server_passes_run_twice() {
         world.settle();
         members(world, "n0", "starts")
     };
-    let starts: BTreeSet<String> = Simulation::new(7).nodes(3).node(counting).run_twice(story);
+    let starts: BTreeSet<String> = Simulation::new(7).nodes(3).node(counting_server).run_twice(scenario);
     assert!(starts.contains("n2 2"));
 }
 
 /// Runs a server that writes a generated value twice, and returns the failure message.
-fn writes(draw: impl Fn() -> String + Clone + Send + Sync + 'static) -> String {
-    failure(|| {
+fn nondeterminism_error(generate: impl Fn() -> String + Clone + Send + Sync + 'static) -> String {
+    panic_message(|| {
         let server = move |server: Server| {
-            let drawn = draw();
+            let generated = generate();
             async move {
-                server.presence().set("drawn", drawn).await?;
+                server.presence().set("drawn", generated).await?;
                 Ok(())
             }
         };
@@ -231,13 +234,14 @@ fn writes(draw: impl Fn() -> String + Clone + Send + Sync + 'static) -> String {
 #[test]
 #[allow(clippy::disallowed_methods)]
 fn a_server_that_reads_the_real_clock_is_detected() {
-    let said = writes(|| format!("{:?}", std::time::SystemTime::now()));
-    assert!(said.contains("two runs of seed 8 differ") && said.contains("the second run has"), "{said}");
-    assert!(said.contains("std::time::Instant"), "{said}");
+    let message = nondeterminism_error(|| format!("{:?}", std::time::SystemTime::now()));
+    assert!(message.contains("two runs of seed 8 differ") && message.contains("the second run has"), "{message}");
+    assert!(message.contains("std::time::Instant"), "{message}");
 }
 
 #[test]
 fn a_server_that_uses_a_value_from_another_thread_is_detected() {
-    let said = writes(|| std::thread::spawn(|| RandomState::new().hash_one(1).to_string()).join().unwrap());
-    assert!(said.contains("two runs of seed 8 differ") && said.contains("threads"), "{said}");
+    let message =
+        nondeterminism_error(|| std::thread::spawn(|| RandomState::new().hash_one(1).to_string()).join().unwrap());
+    assert!(message.contains("two runs of seed 8 differ") && message.contains("threads"), "{message}");
 }

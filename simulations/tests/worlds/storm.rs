@@ -6,7 +6,7 @@ use std::time::Duration;
 use headcount::{ClusterPresence, Presence};
 use headcount_simulations::{Simulation, World, entropy};
 
-use crate::reading::{LONG, members, secs, value};
+use crate::inspect::{TIMEOUT, members, secs, value};
 use crate::seeds::seeds;
 
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
@@ -15,49 +15,49 @@ const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 const EVENTS: usize = 120;
 
 /// The scenario's random choices, derived from its seed.
-struct Dice {
+struct SeededRng {
     seed: u64,
-    thrown: u64,
+    counter: u64,
 }
 
-impl Dice {
+impl SeededRng {
     fn below(&mut self, bound: usize) -> usize {
-        self.thrown += 1;
-        (entropy::derive(self.seed, self.thrown) % bound as u64) as usize
+        self.counter += 1;
+        (entropy::derive(self.seed, self.counter) % bound as u64) as usize
     }
 
-    fn one<'a>(&mut self, of: &[&'a str]) -> &'a str {
-        of[self.below(of.len())]
+    fn choose<'a>(&mut self, options: &[&'a str]) -> &'a str {
+        options[self.below(options.len())]
     }
 }
 
 /// What was added to the one counter that nobody resets.
 struct Added {
-    in_all: i64,
+    total: i64,
     /// Whether the total must be exact. A node that crashes may lose its last increments.
-    for_sure: bool,
+    is_exact: bool,
 }
 
-fn storm(world: &mut World, seed: u64, crashes: bool) -> Added {
-    let mut dice = Dice { seed, thrown: 0 };
-    let mut added = Added { in_all: 0, for_sure: true };
+fn run_storm(world: &mut World, seed: u64, crashes: bool) -> Added {
+    let mut rng = SeededRng { seed, counter: 0 };
+    let mut added = Added { total: 0, is_exact: true };
     let mut down: BTreeSet<&str> = BTreeSet::new();
     for _ in 0..EVENTS {
-        match dice.below(20) {
+        match rng.below(20) {
             0 => {
-                let (one, other): (Vec<&str>, Vec<&str>) = NAMES.iter().partition(|_| dice.below(2) == 0);
+                let (one, other): (Vec<&str>, Vec<&str>) = NAMES.iter().partition(|_| rng.below(2) == 0);
                 world.partition(&one, &other);
             }
             1 | 2 => world.heal(),
             3 if crashes && down.len() < NAMES.len() - 1 => {
                 let running: Vec<&str> = NAMES.into_iter().filter(|name| !down.contains(name)).collect();
-                let name = dice.one(&running);
-                if dice.below(2) == 0 {
+                let name = rng.choose(&running);
+                if rng.below(2) == 0 {
                     world.crash(name);
                 } else {
                     world.power_off(name);
                 }
-                added.for_sure = false;
+                added.is_exact = false;
                 down.insert(name);
             }
             4 | 5 => {
@@ -65,15 +65,15 @@ fn storm(world: &mut World, seed: u64, crashes: bool) -> Added {
                     world.boot(name);
                 }
             }
-            6..9 => world.run_for(Duration::from_millis(1 + dice.below(3_000) as u64)),
+            6..9 => world.run_for(Duration::from_millis(1 + rng.below(3_000) as u64)),
             _ => {
                 let running: Vec<&str> = NAMES.into_iter().filter(|name| world.is_ready(name)).collect();
                 if running.is_empty() {
                     world.run_for(secs(1));
                     continue;
                 }
-                let name = dice.one(&running);
-                command(world, name, &mut dice, &mut added);
+                let name = rng.choose(&running);
+                run_random_command(world, name, &mut rng, &mut added);
             }
         }
     }
@@ -84,12 +84,12 @@ fn storm(world: &mut World, seed: u64, crashes: bool) -> Added {
     added
 }
 
-fn command(world: &mut World, name: &str, dice: &mut Dice, added: &mut Added) {
-    let kind = dice.below(12);
-    let (key, other) = (format!("{}", dice.below(3)), format!("{}", dice.below(3)));
-    let amount = dice.below(100) as i64 - 50;
+fn run_random_command(world: &mut World, name: &str, rng: &mut SeededRng, added: &mut Added) {
+    let kind = rng.below(12);
+    let (key, other) = (format!("{}", rng.below(3)), format!("{}", rng.below(3)));
+    let amount = rng.below(100) as i64 - 50;
     if kind == 0 {
-        added.in_all += amount;
+        added.total += amount;
     }
     world.on(name, async move |presence| {
         apply(&presence, kind, &key, &other, amount).await;
@@ -115,14 +115,14 @@ async fn apply(presence: &ClusterPresence, kind: usize, key: &str, other: &str, 
     }
 }
 
-fn check_calm(world: &mut World, added: &Added) {
-    world.until("all are ready", LONG, |world| NAMES.iter().all(|name| world.is_ready(name)));
+fn assert_converged(world: &mut World, added: &Added) {
+    world.until("all are ready", TIMEOUT, |world| NAMES.iter().all(|name| world.is_ready(name)));
     world.settle();
     let live: BTreeSet<_> = NAMES.iter().map(|name| world.node(name).me().origin()).collect();
-    world.until("no node holds entries of a dead owner", LONG, |world| {
+    world.until("no node holds entries of a dead owner", TIMEOUT, |world| {
         NAMES.iter().all(|name| {
             let owned = world.node(name).stats().presence.owned_rows;
-            owned.iter().all(|(origin, rows)| *rows == 0 || live.contains(origin))
+            owned.iter().all(|(origin, entries)| *entries == 0 || live.contains(origin))
         })
     });
     // Let the keys with a TTL expire.
@@ -132,14 +132,14 @@ fn check_calm(world: &mut World, added: &Added) {
         let views: BTreeSet<_> = NAMES.iter().map(|name| view(world, name, key)).collect();
         assert_eq!(views.len(), 1, "readers of key {key} see different things: {views:#?}");
     }
-    world.until("history is pruned", LONG, |world| {
+    world.until("history is pruned", TIMEOUT, |world| {
         NAMES.iter().all(|name| world.node(name).stats().presence.oplog_bytes == 0)
     });
     let counts: BTreeSet<_> = NAMES.iter().map(|name| value(world, name, "never reset")).collect();
     assert_eq!(counts.len(), 1, "{counts:?}");
-    if added.for_sure {
+    if added.is_exact {
         let count = counts.first().unwrap().as_ref().map_or(0, |count| count.parse().unwrap());
-        assert_eq!(count, added.in_all);
+        assert_eq!(count, added.total);
     }
 }
 
@@ -156,8 +156,8 @@ fn after_commands_and_partitions_at_random_all_agree_and_every_count_is_exact() 
     for seed in seeds(&[]) {
         Simulation::of(NAMES).seed(seed).run(|world| {
             world.start_all();
-            let added = storm(world, seed, false);
-            check_calm(world, &added);
+            let added = run_storm(world, seed, false);
+            assert_converged(world, &added);
         });
     }
 }
@@ -167,8 +167,8 @@ fn after_partitions_that_last_beyond_the_grace_all_agree_and_every_count_is_exac
     for seed in seeds(&[]) {
         Simulation::of(NAMES).seed(seed).configure(|config| config.grace = secs(2)).run(|world| {
             world.start_all();
-            let added = storm(world, seed, false);
-            check_calm(world, &added);
+            let added = run_storm(world, seed, false);
+            assert_converged(world, &added);
         });
     }
 }
@@ -178,8 +178,8 @@ fn after_random_crashes_all_agree_and_no_dead_nodes_entries_remain() {
     for seed in seeds(&[]) {
         Simulation::of(NAMES).seed(seed).configure(|config| config.grace = secs(4)).run(|world| {
             world.start_all();
-            let added = storm(world, seed, true);
-            check_calm(world, &added);
+            let added = run_storm(world, seed, true);
+            assert_converged(world, &added);
         });
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use headcount::{Presence, Subscription};
 use headcount_simulations::{Simulation, World};
 
-use crate::reading::{LONG, heard, secs};
+use crate::inspect::{TIMEOUT, drain_messages, secs};
 use crate::seeds::seeds;
 
 const MESSAGES: usize = 500;
@@ -19,15 +19,15 @@ fn publish(world: &mut World, name: &'static str) {
 }
 
 /// Receives messages until no more arrive.
-fn hear_out(world: &mut World, subscription: &mut Subscription, expected: usize) -> Vec<String> {
+fn receive_all(world: &mut World, subscription: &mut Subscription, expected: usize) -> Vec<String> {
     let mut messages = Vec::new();
-    let place = &mut messages;
-    world.until("the messages have come", LONG, |_| {
-        place.extend(heard(subscription));
-        place.len() >= expected
+    let received = &mut messages;
+    world.until("the messages have come", TIMEOUT, |_| {
+        received.extend(drain_messages(subscription));
+        received.len() >= expected
     });
     world.run_for(secs(2));
-    messages.extend(heard(subscription));
+    messages.extend(drain_messages(subscription));
     messages
 }
 
@@ -43,7 +43,7 @@ fn a_message_published_after_subscribing_is_received_once_and_in_order() {
             publish(world, "b");
             publish(world, "c");
             for subscription in [&mut chat, &mut all] {
-                let messages = hear_out(world, subscription, 2 * MESSAGES);
+                let messages = receive_all(world, subscription, 2 * MESSAGES);
                 assert_eq!(messages.len(), 2 * MESSAGES, "none twice");
                 for publisher in ["b", "c"] {
                     let from: Vec<&String> = messages.iter().filter(|message| message.starts_with(publisher)).collect();
@@ -66,7 +66,7 @@ fn an_ended_subscription_is_forgotten_everywhere() {
                 |world: &World| world.read("b", async |presence| presence.channels(None).await.unwrap().len());
             assert_eq!(channels(world), 1, "b has confirmed it");
             drop(chat);
-            world.until("b knows that nobody listens", LONG, |world| channels(world) == 0);
+            world.until("b knows that nobody listens", TIMEOUT, |world| channels(world) == 0);
             assert_eq!(world.on("b", async |presence| presence.publish("chat", "anybody?").await.unwrap()), 0);
         });
     }
@@ -84,13 +84,13 @@ fn subscriptions_of_a_node_that_comes_back_from_a_partition_are_known_again() {
             world.run_for(Duration::from_secs(10));
             world.heal();
             world.settle();
-            world.until("b knows a's subscription", LONG, |world| {
+            world.until("b knows a's subscription", TIMEOUT, |world| {
                 !world.read("b", async |presence| presence.channels(None).await.unwrap()).is_empty()
             });
             world.on("b", async |presence| presence.publish("chat", "welcome back").await.unwrap());
             let gap = "Gap { missed: None }";
             assert_eq!(
-                hear_out(world, &mut chat, 1),
+                receive_all(world, &mut chat, 1),
                 [gap, gap, "welcome back"],
                 "at the end of the link and at the next"
             );

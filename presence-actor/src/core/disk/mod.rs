@@ -19,21 +19,21 @@ pub use self::checkpoint::Checkpoint;
 pub use self::restore::Restore;
 use super::State;
 use super::peer::Peer;
-use super::replica::Currency;
+use super::replica::Freshness;
 use crate::journal::Journal;
-use crate::life::Age;
-use crate::limits::{DISK_PATIENCE, MAX_UNSAVED_BYTES, SPENT_HOLD};
+use crate::limits::{DISK_STALL_TIMEOUT, MAX_UNSAVED_BYTES, TOMBSTONE_RETENTION};
+use crate::uptime::Uptime;
 
 #[derive(Debug, Default)]
-pub(super) struct Disk {
+pub(super) struct DiskState {
     /// When the shell last took the journal.
-    taken_at: Age,
+    taken_at: Uptime,
     /// When the shell took the last journal that is now on disk.
-    saved_at: Age,
+    saved_at: Uptime,
     /// Persistent nodes that are absent, or have returned with data that this node still lacks.
-    awaited: BTreeSet<NodeId>,
+    awaited_nodes: BTreeSet<NodeId>,
     /// Since when any persistent node has been awaited.
-    absent_since: Option<Age>,
+    absent_since: Option<Uptime>,
     /// Whether a file or node that has not been merged yet may have later deadlines or more counter increments.
     pub(super) awaits_files: bool,
     /// Whether the node that last wrote the file had no peers when it stopped.
@@ -43,7 +43,7 @@ pub(super) struct Disk {
 impl State {
     /// Takes all changes since the last call.
     pub fn take_journal(&mut self) -> Journal {
-        self.disk.taken_at = self.life.age();
+        self.disk.taken_at = self.uptime.uptime();
         self.replica.journal.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
@@ -54,85 +54,86 @@ impl State {
     }
 
     /// How far the file lags behind memory. Time advances in gossip rounds, so the last round is not counted.
-    pub(super) fn disk_behind(&self) -> Duration {
-        let since = self.journal.as_ref().map(|_| self.life.age().since(self.disk.saved_at));
+    pub(super) fn disk_lag(&self) -> Duration {
+        let since = self.journal.as_ref().map(|_| self.uptime.uptime().since(self.disk.saved_at));
         since.unwrap_or_default().saturating_sub(self.limits.gossip_interval)
     }
 
     /// Caps the journal so that a stalled disk cannot exhaust memory.
     pub(super) fn cap_journal(&mut self) {
-        if self.life.age().since(self.disk.taken_at) > DISK_PATIENCE
+        if self.uptime.uptime().since(self.disk.taken_at) > DISK_STALL_TIMEOUT
             && let Some(journal) = &mut self.replica.journal
         {
-            journal.cap(MAX_UNSAVED_BYTES);
+            journal.enforce_limit(MAX_UNSAVED_BYTES);
         }
     }
 
     /// Called when this node becomes ready. A single-node cluster forgets its previous origin immediately, so that even
     /// short runs do not accumulate origins.
-    pub(super) fn begin_to_keep(&mut self) {
-        let now = self.life.round_at();
-        self.attend_keepers(now);
+    pub(super) fn start_persistence(&mut self) {
+        let now = self.uptime.last_round_at();
+        self.update_persistent_nodes(now);
         if self.disk.was_alone && self.peers.is_empty() && !self.disk.awaits_files {
-            self.replica.origins.clear_logs_but(self.replica.me);
+            self.replica.origins.clear_logs_except(self.replica.me);
             // The first call starts a batch and the second completes it.
             (0..2).for_each(|_| self.forget_origins(now));
         }
     }
 
     /// Registers this node as persistent once it qualifies, and tracks absent persistent nodes.
-    pub(super) fn attend_keepers(&mut self, now: WallMs) {
-        if self.is_keeper() {
-            self.replica.enlist(now);
+    pub(super) fn update_persistent_nodes(&mut self, now: WallMs) {
+        if self.is_persistent() {
+            self.replica.register_persistent(now);
         }
-        let is_behind = |peer: &&Peer| self.disk.awaited.contains(&peer.member.node) && !self.has_file_of(peer);
+        let is_behind =
+            |peer: &&Peer| self.disk.awaited_nodes.contains(&peer.member.node) && !self.has_merged_file_of(peer);
         let returning = self.peers.values().filter(is_behind).map(|peer| peer.member.node.clone());
-        self.disk.awaited = returning.chain(self.absent_keepers()).collect();
-        let lacks_some = !self.disk.awaited.is_empty();
-        self.disk.absent_since = lacks_some.then(|| self.disk.absent_since.unwrap_or(self.life.age()));
-        let is_joining = (self.journal.is_some() || self.is_lasting()) && !self.readiness.is_ready();
-        self.replica.currency = match self.journal {
-            Some(_) if is_joining => Currency::Restored,
-            _ if is_joining || lacks_some => Currency::Incomplete,
-            _ => Currency::Current,
+        self.disk.awaited_nodes = returning.chain(self.absent_persistent_nodes()).collect();
+        let is_incomplete = !self.disk.awaited_nodes.is_empty();
+        self.disk.absent_since = is_incomplete.then(|| self.disk.absent_since.unwrap_or(self.uptime.uptime()));
+        let is_joining = (self.journal.is_some() || self.has_persistence()) && !self.readiness.is_ready();
+        self.replica.freshness = match self.journal {
+            Some(_) if is_joining => Freshness::Restored,
+            _ if is_joining || is_incomplete => Freshness::Incomplete,
+            _ => Freshness::Current,
         };
-        let lacks_peers = self.journal.is_some()
-            && self.has_yet_to_meet()
-            && self.life.age().since(Age::default()) < self.limits.grace;
+        let has_unknown_peers = self.journal.is_some()
+            && self.has_unknown_nodes()
+            && self.uptime.uptime().since(Uptime::default()) < self.limits.grace;
         let awaits = is_joining
-            || lacks_peers
-            || lacks_some && self.keepers_absent_for() < Knob::AbsenceSeconds.cap_seconds(SPENT_HOLD);
+            || has_unknown_peers
+            || is_incomplete && self.persistent_absence() < Knob::AbsenceSeconds.cap_seconds(TOMBSTONE_RETENTION);
         if std::mem::replace(&mut self.disk.awaits_files, awaits) && !awaits {
             self.replica.keyspace.deadlines.recheck_overdue();
         }
     }
 
     /// Whether a persistent node is absent, or has returned with data that this node still lacks.
-    pub fn lacks_files(&self) -> bool {
-        !self.disk.awaited.is_empty()
+    pub fn is_missing_files(&self) -> bool {
+        !self.disk.awaited_nodes.is_empty()
     }
 
-    fn has_file_of(&self, peer: &Peer) -> bool {
+    fn has_merged_file_of(&self, peer: &Peer) -> bool {
         match &peer.link.sync_target {
-            Some(target) => self.knows(target),
-            None => peer.is_greeted() && self.knows_all_of(peer),
+            Some(target) => self.has_applied(target),
+            None => peer.is_established() && self.is_caught_up_with(peer),
         }
     }
 
-    pub(super) fn keepers_absent_for(&self) -> Duration {
-        self.disk.absent_since.map(|since| self.life.age().since(since)).unwrap_or_default()
+    pub(super) fn persistent_absence(&self) -> Duration {
+        self.disk.absent_since.map(|since| self.uptime.uptime().since(since)).unwrap_or_default()
     }
 
     /// Handles a peer's graceful leave. If this node persists all of the peer's data, no node needs to wait for the
     /// peer's file.
-    pub(super) fn take_over_from(&mut self, leaver: Origin, now: WallMs) {
-        let keeps = self.is_keeper() && self.disk_behind() < DISK_PATIENCE;
-        if let Some(peer) = self.peers.get(&leaver).filter(|peer| keeps && self.knows_all_of(peer)) {
-            self.replica.strike_out(&peer.member.node, now);
+    pub(super) fn take_over_persistence(&mut self, leaver: Origin, now: WallMs) {
+        let is_persisting = self.is_persistent() && self.disk_lag() < DISK_STALL_TIMEOUT;
+        if let Some(peer) = self.peers.get(&leaver).filter(|peer| is_persisting && self.is_caught_up_with(peer)) {
+            self.replica.unregister_persistent(&peer.member.node, now);
         }
     }
 
-    fn is_keeper(&self) -> bool {
+    fn is_persistent(&self) -> bool {
         self.journal.is_some() && self.readiness.is_ready() && !self.closed
     }
 }

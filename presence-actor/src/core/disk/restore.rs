@@ -11,11 +11,11 @@ use headcount_cluster::codec::{self, CodecError};
 use headcount_cluster::{GoneReason, Member, NodeId, Origin, WallMs};
 
 use crate::core::State;
-use crate::journal::{Journal, Record};
+use crate::journal::{Journal, JournalRecord};
 use crate::limits::Limits;
 use crate::op::Action;
 use crate::stats::Stats;
-use crate::store::authors::Standing;
+use crate::store::authors::OriginStatus;
 use crate::wire;
 
 /// Rebuilds a node's state from its data file.
@@ -33,14 +33,14 @@ pub struct Restore {
     chunks: VecDeque<Bytes>,
     /// For each caller, the call number up to which all calls have ended. Applied once at the end, because each update
     /// scans all of the caller's stored replies.
-    settled: BTreeMap<Origin, u64>,
+    acked: BTreeMap<Origin, u64>,
 }
 
 impl Restore {
     /// Starts with an empty state. The arguments are those of [`State::clustered`].
     pub fn new(node: NodeId, limits: Limits, now: WallMs, seed: u64) -> Self {
         let mut state = State::with_origin(Origin(0), Some(node), limits, now, seed);
-        state.replica.keyspace.keep_spent = true;
+        state.replica.keyspace.keep_tombstones = true;
         Self {
             state,
             now,
@@ -48,7 +48,7 @@ impl Restore {
             peers: Vec::new(),
             next: None,
             chunks: VecDeque::new(),
-            settled: BTreeMap::new(),
+            acked: BTreeMap::new(),
         }
     }
 
@@ -59,19 +59,21 @@ impl Restore {
     pub fn read(&mut self, records: &Bytes) -> Result<(), CodecError> {
         let mut rest = &records[..];
         while !rest.is_empty() {
-            match codec::take(&mut rest)? {
-                Record::Op => self.apply(&mut rest)?,
-                Record::Stream(origin, seq) => self.next = Some((origin, seq)),
-                Record::Chunk(chunk) => self.chunks.push_back(records.slice_ref(chunk.0)),
-                Record::Snapshot(covered) => {
-                    covered.iter().try_for_each(|(_, seq)| wire::believable(seq))?;
+            match codec::decode_next(&mut rest)? {
+                JournalRecord::Op => self.apply(&mut rest)?,
+                JournalRecord::Stream(origin, seq) => self.next = Some((origin, seq)),
+                JournalRecord::Chunk(chunk) => self.chunks.push_back(records.slice_ref(chunk.0)),
+                JournalRecord::Snapshot(covered) => {
+                    covered.iter().try_for_each(|(_, seq)| wire::check_sequence(seq))?;
                     self.state.merge_stored(std::mem::take(&mut self.chunks), covered, self.now);
-                    self.state.replica.drop_doomed(usize::MAX);
+                    self.state.replica.purge_gone_entries(usize::MAX);
                 }
-                Record::Began(origin) => self.succeed(origin),
-                Record::Met(origin) => self.peers.push(origin),
-                Record::Gone(origin) => self.give_up(origin),
-                Record::Forgot(origin) => self.state.forget_as_told(&[(origin, self.state.origins.applied(origin))]),
+                JournalRecord::OwnOrigin(origin) => self.switch_writer(origin),
+                JournalRecord::Peer(origin) => self.peers.push(origin),
+                JournalRecord::Gone(origin) => self.mark_gone(origin),
+                JournalRecord::Forgotten(origin) => {
+                    self.state.apply_forgotten(&[(origin, self.state.origins.applied(origin))])
+                }
             }
         }
         self.state.replica.repeat_erasures();
@@ -81,20 +83,21 @@ impl Restore {
     /// Returns the restored state, which runs as member `me` and keeps a journal.
     pub fn finish(mut self, me: &Member) -> State {
         self.state.disk.was_alone = self.peers.iter().all(|peer| self.state.origins.is_gone(*peer));
-        self.succeed(me.origin());
+        self.switch_writer(me.origin());
         let mut state = self.state;
         let replica = &mut state.replica;
-        let nobody = std::mem::replace(&mut replica.me, replica.origins.intern_own(me.origin(), replica.life.age()));
-        replica.keyspace.spent.set_own(replica.me);
-        replica.origins.set_standing(nobody, Standing::Gone);
-        replica.origins.forget(nobody);
+        let placeholder =
+            std::mem::replace(&mut replica.me, replica.origins.intern_own(me.origin(), replica.uptime.uptime()));
+        replica.keyspace.tombstones.set_own(replica.me);
+        replica.origins.set_status(placeholder, OriginStatus::Gone);
+        replica.origins.forget(placeholder);
         replica.journal = Some(Journal::default());
-        replica.record(&Record::Began(me.origin()));
-        for (caller, through) in self.settled {
-            state.note_settled(caller, through);
+        replica.record(&JournalRecord::OwnOrigin(me.origin()));
+        for (caller, through) in self.acked {
+            state.handle_replies_acked(caller, through);
         }
         state.release_dormant();
-        state.attend_keepers(self.now);
+        state.update_persistent_nodes(self.now);
         state.events.clear();
         state.stats = Stats::default();
         state
@@ -103,8 +106,9 @@ impl Restore {
     fn apply(&mut self, rest: &mut &[u8]) -> Result<(), CodecError> {
         let before = *rest;
         let op = wire::decode_op(rest)?;
-        let follows = |(origin, seq): &(Origin, u64)| *seq <= self.state.origins.applied(*origin) + 1;
-        let (origin, seq) = self.next.filter(follows).ok_or_else(|| CodecError::malformed("operations are missing"))?;
+        let is_contiguous = |(origin, seq): &(Origin, u64)| *seq <= self.state.origins.applied(*origin) + 1;
+        let (origin, seq) =
+            self.next.filter(is_contiguous).ok_or_else(|| CodecError::malformed("operations are missing"))?;
         self.next = Some((origin, seq + 1));
         // A snapshot is recorded at the point where its merge began, so it may cover operations that arrived during the
         // merge.
@@ -114,28 +118,28 @@ impl Restore {
             state.replica.apply(author, seq, &op, raw, self.now);
             // Ensures that later writes get later timestamps, even if the wall clock has moved back.
             let _ = state.replica.clock.observe(op.stamp, self.now);
-            state.note_homed_write();
-            if let Action::Settled { through } = op.action {
-                self.settled.insert(origin, through);
+            state.process_atomic_write();
+            if let Action::ResultsAcked { through } = op.action {
+                self.acked.insert(origin, through);
             }
-            if !state.depends_on_nothing_missing(&op) {
-                state.replica.repeat_later(author, seq, &op);
+            if !state.has_dependencies_applied(&op) {
+                state.replica.defer_erasure(author, seq, &op);
             }
         }
         Ok(())
     }
 
-    fn succeed(&mut self, writer: Origin) {
+    fn switch_writer(&mut self, writer: Origin) {
         // The previous writer may have stopped in the middle of a snapshot.
         self.chunks.clear();
         self.peers.clear();
-        if let Some(former) = self.writer.replace(writer).filter(|former| *former != writer) {
-            self.give_up(former);
+        if let Some(previous) = self.writer.replace(writer).filter(|previous| *previous != writer) {
+            self.mark_gone(previous);
         }
     }
 
-    fn give_up(&mut self, origin: Origin) {
-        self.state.give_up(origin, GoneReason::Reported, self.now);
-        self.state.replica.drop_doomed(usize::MAX);
+    fn mark_gone(&mut self, origin: Origin) {
+        self.state.mark_gone(origin, GoneReason::Reported, self.now);
+        self.state.replica.purge_gone_entries(usize::MAX);
     }
 }

@@ -22,9 +22,9 @@ use headcount_cluster::knobs::Knob;
 use super::Peer;
 use crate::blob::Blob;
 use crate::core::{State, StateEvent};
-use crate::limits::PATIENCE_ROUNDS;
-use crate::store::walk::Cursor;
-use crate::wire::{Frame, KeyDigests, LINK_PROTOCOL_WITH_DIGESTS, RowDigest, WireVector};
+use crate::limits::TIMEOUT_ROUNDS;
+use crate::store::scan::ScanCursor;
+use crate::wire::{EntryDigest, Frame, KeyDigests, LINK_PROTOCOL_WITH_DIGESTS, WireVector};
 
 /// Minimum gossip rounds between two passes. One minute at the default interval.
 pub(crate) const PAUSE_ROUNDS: u64 = 300;
@@ -43,33 +43,33 @@ pub(crate) struct Comparison {
     /// Whether a difference was reported, and no pass without one has followed.
     has_differed: bool,
     /// The gossip round in which a snapshot was merged. Set while local entries may still be ahead of the vector.
-    merged_in: Option<u64>,
+    merged_round: Option<u64>,
     last_id: u64,
 }
 
 /// One scan of all entries.
 #[derive(Debug)]
 struct Pass {
-    began_in: u64,
+    start_round: u64,
     /// All entries before the cursor have been compared.
-    cursor: Cursor,
-    batch: Option<Batch>,
+    cursor: ScanCursor,
+    batch: Option<DigestBatch>,
     has_differences: bool,
 }
 
 /// Digests that were sent to a peer.
 #[derive(Debug)]
-struct Batch {
+struct DigestBatch {
     id: u64,
     peer: Origin,
-    sent_in: u64,
+    sent_round: u64,
     keys: Vec<KeyDigests>,
-    end: Cursor,
-    reply: Option<Reply>,
+    end: ScanCursor,
+    reply: Option<CompareReply>,
 }
 
 #[derive(Debug)]
-struct Reply {
+struct CompareReply {
     vector: WireVector,
     missing: Vec<u32>,
 }
@@ -84,25 +84,25 @@ pub(crate) struct CompareRequest {
 
 impl Comparison {
     /// Begins the next pass without a pause, because a node may have returned from a long absence.
-    pub(crate) fn hasten(&mut self) {
+    pub(crate) fn expedite(&mut self) {
         self.is_urgent = true;
     }
 
-    pub(super) fn note_snapshot(&mut self, round: u64) {
-        self.merged_in = Some(round);
+    pub(super) fn record_snapshot(&mut self, round: u64) {
+        self.merged_round = Some(round);
     }
 }
 
 impl State {
     /// Does the comparison's work of one gossip round.
     pub(crate) fn compare_round(&mut self) {
-        self.outwait_snapshot();
-        let asking = self.peers.iter().filter(|(_, peer)| peer.link.compare_request.is_some());
-        for peer in asking.map(|(origin, _)| *origin).collect::<Vec<_>>() {
-            self.answer_comparison(peer);
+        self.check_snapshot_caught_up();
+        let requesters = self.peers.iter().filter(|(_, peer)| peer.link.compare_request.is_some());
+        for peer in requesters.map(|(origin, _)| *origin).collect::<Vec<_>>() {
+            self.reply_to_comparison(peer);
         }
         if self.is_comparable() {
-            self.conclude_batch();
+            self.finish_batch();
         }
         // The batch may have led to a snapshot.
         if self.is_comparable() {
@@ -112,87 +112,92 @@ impl State {
 
     /// A snapshot's entries are read after its vector is captured, so they may show the effects of later operations.
     /// Those arrive within a few rounds, during which the peers also report their vectors.
-    fn outwait_snapshot(&mut self) {
-        let has_caught_up = || self.peers_in_reach().all(|peer| self.knows_all_of(peer));
-        let is_over = |round| self.life.round() >= round + PATIENCE_ROUNDS && has_caught_up();
-        if self.comparison.merged_in.is_some_and(is_over) {
-            self.comparison.merged_in = None;
+    fn check_snapshot_caught_up(&mut self) {
+        let has_caught_up = || self.reachable_peers().all(|peer| self.is_caught_up_with(peer));
+        let is_over = |round| self.uptime.round() >= round + TIMEOUT_ROUNDS && has_caught_up();
+        if self.comparison.merged_round.is_some_and(is_over) {
+            self.comparison.merged_round = None;
         }
     }
 
     /// Whether the version vector exactly describes the local entries.
     fn is_comparable(&self) -> bool {
-        self.says_ready() && !self.closed && !self.loading.is_under_way() && self.comparison.merged_in.is_none()
+        self.is_advertised_ready()
+            && !self.closed
+            && !self.snapshot_loader.is_active()
+            && self.comparison.merged_round.is_none()
     }
 
     /// The next node in the ring that can take part.
     fn successor(&self) -> Option<Origin> {
         let mut ring = self.peers.range((Excluded(self.origin()), Unbounded)).chain(self.peers.iter());
-        let takes_part =
-            |peer: &Peer| peer.up && peer.ready && peer.is_greeted() && peer.link.version >= LINK_PROTOCOL_WITH_DIGESTS;
-        ring.find(|(_, peer)| takes_part(peer)).map(|(origin, _)| *origin)
+        let is_eligible = |peer: &Peer| {
+            peer.up && peer.ready && peer.is_established() && peer.link.version >= LINK_PROTOCOL_WITH_DIGESTS
+        };
+        ring.find(|(_, peer)| is_eligible(peer)).map(|(origin, _)| *origin)
     }
 
     fn send_batch(&mut self) {
-        let round = self.life.round();
+        let round = self.uptime.round();
         let Some(peer) = self.successor() else { return };
         let comparison = &mut self.comparison;
         if comparison.pass.is_none() && (std::mem::take(&mut comparison.is_urgent) || round >= comparison.next_pass) {
             comparison.pass =
-                Some(Pass { began_in: round, cursor: Cursor::Start, batch: None, has_differences: false });
+                Some(Pass { start_round: round, cursor: ScanCursor::Start, batch: None, has_differences: false });
         }
         let Some(pass) = comparison.pass.as_mut().filter(|pass| pass.batch.is_none()) else { return };
         let mut end = pass.cursor.clone();
-        let keys = self.replica.next_digests(&mut end, self.portions);
+        let keys = self.replica.next_digests(&mut end, self.batch_sizes);
         if keys.is_empty() {
             return self.advance_pass(end);
         }
         comparison.last_id += 1;
         let id = comparison.last_id;
-        pass.batch = Some(Batch { id, peer, sent_in: round, keys: keys.clone(), end, reply: None });
-        self.send_to(peer, &Frame::Compare { id, vector: self.wire_vector(), keys });
+        pass.batch = Some(DigestBatch { id, peer, sent_round: round, keys: keys.clone(), end, reply: None });
+        self.send_to(peer, &Frame::CompareRequest { id, vector: self.wire_vector(), keys });
     }
 
     pub(super) fn handle_compare(&mut self, from: Origin, request: CompareRequest) {
         if let Some(peer) = self.peers.get_mut(from) {
             peer.link.compare_request = Some(request);
-            self.answer_comparison(from);
+            self.reply_to_comparison(from);
         }
     }
 
-    fn answer_comparison(&mut self, to: Origin) {
+    fn reply_to_comparison(&mut self, to: Origin) {
         let request = self.peers.get(&to).and_then(|peer| peer.link.compare_request.as_ref());
-        if !(request.is_some_and(|request| self.knows(&request.vector)) && self.is_comparable()) {
+        if !(request.is_some_and(|request| self.has_applied(&request.vector)) && self.is_comparable()) {
             return;
         }
         let Some(request) = self.peers.get_mut(to).and_then(|peer| peer.link.compare_request.take()) else { return };
-        let missing = numbered(&request.keys).filter(|(_, key, row)| self.stores_row(key, row) == Some(false));
+        let missing =
+            enumerate_entries(&request.keys).filter(|(_, key, entry)| self.has_entry(key, entry) == Some(false));
         let missing = missing.map(|(number, ..)| number).collect();
-        self.send_to(to, &Frame::Compared { id: request.id, vector: self.wire_vector(), missing });
+        self.send_to(to, &Frame::CompareReply { id: request.id, vector: self.wire_vector(), missing });
     }
 
     pub(super) fn handle_compared(&mut self, from: Origin, id: u64, vector: WireVector, missing: Vec<u32>) {
         let batch = self.comparison.pass.as_mut().and_then(|pass| pass.batch.as_mut());
         if let Some(batch) = batch.filter(|batch| batch.id == id && batch.peer == from) {
-            batch.reply = Some(Reply { vector, missing });
+            batch.reply = Some(CompareReply { vector, missing });
         }
     }
 
     /// Evaluates the batch once its reply allows that. A batch that times out is dropped, and its entries are sent
     /// again.
-    fn conclude_batch(&mut self) {
+    fn finish_batch(&mut self) {
         let Some(batch) = self.comparison.pass.as_ref().and_then(|pass| pass.batch.as_ref()) else { return };
         let is_decided =
-            batch.reply.as_ref().is_some_and(|reply| reply.missing.is_empty() || self.knows(&reply.vector));
-        let is_over = is_decided || self.life.round() >= batch.sent_in + PATIENCE_ROUNDS;
+            batch.reply.as_ref().is_some_and(|reply| reply.missing.is_empty() || self.has_applied(&reply.vector));
+        let is_over = is_decided || self.uptime.round() >= batch.sent_round + TIMEOUT_ROUNDS;
         let Some(batch) = self.comparison.pass.as_mut().and_then(|pass| pass.batch.take_if(|_| is_over)) else {
             return;
         };
         let Some(reply) = batch.reply.filter(|_| is_decided) else { return };
-        let missing = numbered(&batch.keys).filter(|(number, ..)| reply.missing.binary_search(number).is_ok());
-        let differing = missing.filter(|(_, key, row)| self.stores_row(key, row) == Some(true));
+        let missing = enumerate_entries(&batch.keys).filter(|(number, ..)| reply.missing.binary_search(number).is_ok());
+        let differing = missing.filter(|(_, key, entry)| self.has_entry(key, entry) == Some(true));
         let differing: Vec<&Blob> = differing.map(|(_, key, _)| key).collect();
-        self.stats.compared_rows += numbered(&batch.keys).count() as u64;
+        self.stats.compared_rows += enumerate_entries(&batch.keys).count() as u64;
         self.stats.differing_rows += differing.len() as u64;
         if let Some(key) = differing.first() {
             self.repair_difference(batch.peer, key);
@@ -210,17 +215,17 @@ impl State {
         if let Some(node) = self.peers.get(&peer).map(|peer| peer.member.node.clone()) {
             self.events.push_back(StateEvent::ReplicasDiffer { peer: node, key: key.to_bytes() });
             self.request_snapshot(peer);
-            self.output = true;
+            self.has_output = true;
         }
     }
 
-    fn advance_pass(&mut self, cursor: Cursor) {
-        let round = self.life.round();
+    fn advance_pass(&mut self, cursor: ScanCursor) {
+        let round = self.uptime.round();
         let comparison = &mut self.comparison;
         let Some(pass) = &mut comparison.pass else { return };
         pass.cursor = cursor;
         let Some(pass) = comparison.pass.take_if(|pass| pass.cursor.is_at_end()) else { return };
-        let pause = if pass.has_differences { 0 } else { (round - pass.began_in) * PAUSE_PER_PASS };
+        let pause = if pass.has_differences { 0 } else { (round - pass.start_round) * PAUSE_PER_PASS };
         comparison.next_pass = round + pause.max(Knob::ComparisonPauseRounds.cap_rounds(PAUSE_ROUNDS));
         if !pass.has_differences && std::mem::take(&mut comparison.has_differed) {
             self.events.push_back(StateEvent::ReplicasAgree);
@@ -230,13 +235,13 @@ impl State {
     fn send_to(&mut self, to: Origin, frame: &Frame) {
         if let Some(peer) = self.peers.get_mut(to) {
             peer.outbox.send(frame);
-            self.output = true;
+            self.has_output = true;
         }
     }
 }
 
 /// The entries of a batch, with the indexes by which a reply refers to them.
-fn numbered(keys: &[KeyDigests]) -> impl Iterator<Item = (u32, &Blob, &RowDigest)> {
-    let rows = keys.iter().flat_map(|of_key| of_key.rows.iter().map(|row| (&of_key.key, row)));
-    (0..).zip(rows).map(|(number, (key, row))| (number, key, row))
+fn enumerate_entries(keys: &[KeyDigests]) -> impl Iterator<Item = (u32, &Blob, &EntryDigest)> {
+    let entries = keys.iter().flat_map(|of_key| of_key.entries.iter().map(|entry| (&of_key.key, entry)));
+    (0..).zip(entries).map(|(number, (key, entry))| (number, key, entry))
 }

@@ -5,17 +5,17 @@
 //! peer costs no memory and loses no operation. Messages are held in a bounded queue and record the local operation
 //! that preceded them, so a subscriber can read what was written before a message was published.
 
+pub(crate) mod acks;
+pub(crate) mod anti_entropy;
 pub(crate) mod comparison;
-pub(crate) mod confirmations;
-pub(crate) mod fleet;
-pub(crate) mod forgetting;
-pub(crate) mod load;
-pub(crate) mod peers;
+pub(crate) mod origin_gc;
+pub(crate) mod peer_table;
 pub(crate) mod pulls;
 pub(crate) mod readiness;
 pub(crate) mod receive;
-pub(crate) mod repair;
-pub(crate) mod snapshot;
+pub(crate) mod snapshot_load;
+pub(crate) mod snapshot_send;
+pub(crate) mod startup_quorum;
 mod tombstones;
 mod transmit;
 
@@ -24,17 +24,17 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use headcount_cluster::{GoneReason, Member, NodeId, Origin, WallMs};
 
+use self::acks::LinkAcks;
+use self::anti_entropy::Repair;
 use self::comparison::CompareRequest;
-use self::confirmations::Confirming;
-use self::repair::Repair;
-use self::snapshot::Serving;
-use crate::answers::Dot;
+use self::snapshot_send::OutgoingSnapshot;
+use crate::atomic::Dot;
 use crate::core::State;
-use crate::core::homed::quorum::Elector;
-use crate::outbox::{Outbox, Posted};
-use crate::pubsub::interest::Kind;
+use crate::core::atomic::quorum::PeerVote;
+use crate::outbox::{EnqueueOutcome, Outbox};
+use crate::pubsub::interest::SubscriptionKind;
 use crate::wire::{
-    Frame, Known, LINK_PROTOCOL_WITH_CAUSALITY, LINK_PROTOCOL_WITH_EDITS, LINK_PROTOCOL_WITH_PARTS, WireVector,
+    Frame, KnownVersions, LINK_PROTOCOL_WITH_CAUSALITY, LINK_PROTOCOL_WITH_EDITS, LINK_PROTOCOL_WITH_PARTS, WireVector,
 };
 
 /// Gossip rounds to wait for the first link to a peer: three seconds by default.
@@ -42,19 +42,19 @@ pub(crate) const FIRST_LINK_ROUNDS: u64 = 15;
 
 /// The handshake state of the link to a peer.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Contact {
+pub(crate) enum Handshake {
     /// There is no link.
     #[default]
-    None,
+    Disconnected,
     /// There is a link, but the peer's `Hello` has not arrived yet.
     Linked,
     /// The peer's `Hello` has arrived.
-    Greeted,
+    Complete,
 }
 
 /// Which kind of frame is sent next when both are pending.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Turn {
+pub(crate) enum SendTurn {
     #[default]
     Push,
     Repair,
@@ -70,7 +70,7 @@ pub(crate) struct Peer {
     /// How many links to the peer have broken since it last acknowledged this node's subscriptions. Its messages may be
     /// lost until it does so again.
     pub(crate) broken_links: u32,
-    pub(crate) elector: Elector,
+    pub(crate) vote: PeerVote,
     /// Whether the peer reports that it is ready.
     pub(crate) ready: bool,
     /// The peer's reported version vector, limited to origins that it or this node still tracks.
@@ -85,42 +85,42 @@ pub(crate) struct Peer {
 /// Per-link state of a peer. It is reset when the link closes.
 #[derive(Debug, Default)]
 pub(crate) struct PeerLink {
-    pub(crate) contact: Contact,
+    pub(crate) handshake: Handshake,
     /// The gossip round until which this node waits for the first link.
-    pub(crate) awaited_until: u64,
+    pub(crate) connect_deadline: u64,
     /// Whether a third node has reported that this peer left gracefully.
     pub(crate) left_elsewhere: bool,
     /// The peer's version vector when it first reported being ready. This node must catch up with it to become ready.
     pub(crate) sync_target: Option<WireVector>,
-    /// The next local operation to push. `None` until the peer reports its position, or while that position is older
+    /// The next local operation to push. `Disconnected` until the peer reports its position, or while that position is older
     /// than the log.
     pub(crate) cursor: Option<u64>,
     /// What to send next when both local operations and repairs are pending.
-    pub(crate) turn: Turn,
+    pub(crate) turn: SendTurn,
     pub(crate) repairs: VecDeque<Repair>,
-    pub(crate) serving: Option<Serving>,
+    pub(crate) outgoing_snapshot: Option<OutgoingSnapshot>,
     /// The number of the last pull sent to the peer.
-    pub(crate) pulled: Option<u64>,
-    pub(crate) confirming: Confirming,
+    pub(crate) last_pull: Option<u64>,
+    pub(crate) acks: LinkAcks,
     /// The version of the link protocol; zero without a link.
     pub(crate) version: u16,
     pub(crate) compare_request: Option<CompareRequest>,
     /// The interest version that the peer has acknowledged.
-    pub(crate) interest_noted: u64,
+    pub(crate) interest_acked: u64,
     /// Whether it has been reported that messages are too long for the peer.
-    pub(crate) told_too_long: bool,
+    pub(crate) reported_too_long: bool,
     /// The parts of a large message received so far.
-    pub(crate) parcel: Vec<u8>,
+    pub(crate) partial_message: Vec<u8>,
 }
 
 impl PeerLink {
-    /// Whether the peer understands [`Edit`](crate::answers::Edit)s.
-    pub(crate) fn takes_edits(&self) -> bool {
+    /// Whether the peer understands [`Edit`](crate::atomic::Edit)s.
+    pub(crate) fn supports_edits(&self) -> bool {
         self.version >= LINK_PROTOCOL_WITH_EDITS
     }
 
     /// Whether the peer understands calls and replies that name their dependencies, and serves fetches.
-    pub(crate) fn is_causal(&self) -> bool {
+    pub(crate) fn supports_causality(&self) -> bool {
         self.version >= LINK_PROTOCOL_WITH_CAUSALITY
     }
 }
@@ -132,7 +132,7 @@ impl Peer {
             up: false,
             link: PeerLink::default(),
             broken_links: 0,
-            elector: Elector::default(),
+            vote: PeerVote::default(),
             ready: false,
             vector: BTreeMap::new(),
             retired: BTreeMap::new(),
@@ -142,21 +142,21 @@ impl Peer {
     }
 
     pub(crate) fn is_linked(&self) -> bool {
-        self.link.contact >= Contact::Linked
+        self.link.handshake >= Handshake::Linked
     }
 
-    pub(crate) fn is_greeted(&self) -> bool {
-        self.link.contact == Contact::Greeted
+    pub(crate) fn is_established(&self) -> bool {
+        self.link.handshake == Handshake::Complete
     }
 
     /// Whether the peer has pending output, given that `head` is the last local operation.
-    fn is_owed(&self, head: u64) -> bool {
+    fn has_output(&self, head: u64) -> bool {
         self.is_linked()
             && (!self.outbox.is_empty()
                 || self.link.cursor.is_some_and(|cursor| cursor <= head)
-                || self.link.confirming.is_due()
+                || self.link.acks.is_due()
                 || !self.link.repairs.is_empty()
-                || self.link.serving.is_some())
+                || self.link.outgoing_snapshot.is_some())
     }
 
     /// Whether the peer is known to have an operation. It always has its own.
@@ -177,15 +177,15 @@ impl Peer {
     }
 
     /// Records the peer's reported vector, and drops origins that neither node tracks any more.
-    pub(crate) fn told(&mut self, known: &Known, is_spoken_of: impl Fn(Origin) -> bool) {
+    pub(crate) fn update_vector(&mut self, known: &KnownVersions, is_tracked: impl Fn(Origin) -> bool) {
         let mut latest: BTreeMap<Origin, u64> = known.vector.iter().chain(&known.retired).copied().collect();
         // The peer reports a forgotten origin only because this node mentioned it. Drop it once this node stops
         // tracking it, or the two would repeat it to each other forever.
-        latest.extend(known.forgotten.iter().copied().filter(|(origin, _)| is_spoken_of(*origin)));
+        latest.extend(known.forgotten.iter().copied().filter(|(origin, _)| is_tracked(*origin)));
         for (origin, seq) in &self.vector {
-            if latest.contains_key(origin) || is_spoken_of(*origin) {
-                let told = latest.entry(*origin).or_default();
-                *told = (*seq).max(*told);
+            if latest.contains_key(origin) || is_tracked(*origin) {
+                let merged = latest.entry(*origin).or_default();
+                *merged = (*seq).max(*merged);
             }
         }
         self.vector = latest;
@@ -194,18 +194,22 @@ impl Peer {
 
     /// Queues a message behind the local operation `after`. A message that cannot be queued is dropped and counted.
     /// Without a link, the queue counts as full.
-    pub(crate) fn post(&mut self, after: u64, message: &Bytes, queue_bytes: usize) -> Posted {
-        let posted = if self.is_linked() { self.outbox.post(after, message, queue_bytes) } else { Posted::Full };
-        if posted != Posted::Queued {
-            self.outbox.drop_message();
+    pub(crate) fn enqueue(&mut self, after: u64, message: &Bytes, queue_bytes: usize) -> EnqueueOutcome {
+        let posted = if self.is_linked() {
+            self.outbox.enqueue_message(after, message, queue_bytes)
+        } else {
+            EnqueueOutcome::Full
+        };
+        if posted != EnqueueOutcome::Queued {
+            self.outbox.count_dropped();
         }
         posted
     }
 
     /// Notifies the peer that a message on a topic was dropped, if it is linked and supports the notification.
-    pub(crate) fn miss(&mut self, topic: &[u8]) {
-        if self.is_linked() && self.elector.understands {
-            self.outbox.miss(topic);
+    pub(crate) fn report_missed(&mut self, topic: &[u8]) {
+        if self.is_linked() && self.vote.supports_votes {
+            self.outbox.enqueue_missed(topic);
         }
     }
 }
@@ -217,33 +221,34 @@ impl State {
         if self.origins.is_gone(member.origin()) {
             return;
         }
-        self.replica.meet(member);
+        self.replica.add_peer(member);
         let is_replaced = self.peers.get(&member.origin()).is_some_and(Peer::is_linked);
         self.reset_link(member.origin());
-        let known = self.known_to(member.origin());
+        let known = self.vector_report_for(member.origin());
         let gone = self.gone_and_held();
-        let ready = self.says_ready();
+        let ready = self.is_advertised_ready();
         // The receiver uses these lists only if this node is ready, and they grow with the cluster size.
         let (up, absent) =
             if ready { (self.nodes_up(), self.absent_or_restarted(&member.node)) } else { (Vec::new(), Vec::new()) };
-        let vote = self.vote(version);
-        let names = self.topics.names().chain(self.direct.here().map(|topic| (Kind::Topic, topic, 1)));
+        let vote = self.vote_frame(version);
+        let names =
+            self.topics.names().chain(self.direct.local_topics().map(|topic| (SubscriptionKind::Topic, topic, 1)));
         let peer = self.peers.get_or_add(member);
         peer.broken_links += u32::from(is_replaced);
-        peer.link.contact = Contact::Linked;
-        peer.link.confirming = Confirming::new(version);
+        peer.link.handshake = Handshake::Linked;
+        peer.link.acks = LinkAcks::new(version);
         peer.outbox.send(&Frame::Hello { known, ready, gone, up, absent });
-        peer.elector = peer.elector.linked(version);
-        if peer.elector.understands {
+        peer.vote = peer.vote.relinked(version);
+        if peer.vote.supports_votes {
             peer.outbox.send(&vote);
         }
-        peer.outbox.tell_all_interest(names, self.interest_version);
+        peer.outbox.enqueue_all_interest(names, self.interest_version);
         peer.link.version = version;
-        self.comparison.hasten();
+        self.comparison.expedite();
         if version >= LINK_PROTOCOL_WITH_PARTS {
-            peer.outbox.send_in_parts(self.portions.part_bytes);
+            peer.outbox.enable_chunking(self.batch_sizes.part_bytes);
         }
-        self.output = true;
+        self.has_output = true;
         self.update_readiness();
     }
 
@@ -259,7 +264,7 @@ impl State {
         if left {
             self.handle_gone(&[peer], GoneReason::Left, now);
         }
-        self.homed_peer_changed(peer, now);
+        self.atomic_link_changed(peer, now);
         self.update_readiness();
     }
 
@@ -268,7 +273,7 @@ impl State {
         let Some(state) = self.peers.get_mut(peer) else { return };
         self.stats.messages_dropped += state.outbox.clear();
         state.link = PeerLink::default();
-        self.direct.lose(peer);
+        self.direct.record_loss(peer);
         self.interest.forget(peer);
         self.abandon_load(peer);
     }
@@ -277,20 +282,20 @@ impl State {
     pub(crate) fn forget_peer(&mut self, peer: Origin) {
         self.peers.remove(peer);
         self.replica.others.remove(&peer);
-        self.readiness.heard(peer, false);
-        self.direct.lose(peer);
+        self.readiness.set_peer_ready(peer, false);
+        self.direct.record_loss(peer);
         self.direct.forget(peer);
         self.interest.forget(peer);
         self.abandon_load(peer);
         self.pulls.forget_peer(peer);
-        self.drop_early(peer);
-        self.ask_again_who_took();
+        self.drop_buffered(peer);
+        self.reset_pop_reports();
     }
 
     /// Whether a peer reads so slowly that frames that cannot be dropped have overflowed its queue. Its link should
     /// then be closed.
-    pub fn is_overwhelmed(&self, peer: Origin) -> bool {
-        self.peers.get(&peer).is_some_and(|peer| peer.outbox.is_overwhelmed())
+    pub fn is_peer_overflowing(&self, peer: Origin) -> bool {
+        self.peers.get(&peer).is_some_and(|peer| peer.outbox.is_over_limit())
     }
 
     /// How many outgoing messages were dropped for each peer that is not Gone.
@@ -301,14 +306,14 @@ impl State {
     /// The linked peers with pending output, in a deterministic order. For all others,
     /// [`poll_stream`](Self::poll_stream), [`poll_part`](Self::poll_part) and [`poll_bulk`](Self::poll_bulk) return
     /// nothing.
-    pub fn owed(&mut self) -> Vec<Origin> {
-        self.tell_peers_of_writes();
-        let head = self.written();
-        self.peers.owed(|peer| peer.is_owed(head))
+    pub fn peers_with_output(&mut self) -> Vec<Origin> {
+        self.mark_peers_after_write();
+        let head = self.last_seq();
+        self.peers.with_output(|peer| peer.has_output(head))
     }
 
-    pub(crate) fn owes(&self, peer: Origin) -> bool {
-        self.peers.get(&peer).is_some_and(|peer| peer.is_owed(self.written()))
+    pub(crate) fn has_output_for(&self, peer: Origin) -> bool {
+        self.peers.get(&peer).is_some_and(|peer| peer.has_output(self.last_seq()))
     }
 
     /// The linked peers, in a deterministic order.
@@ -318,17 +323,17 @@ impl State {
 
     /// Whether a peer is reachable, and so worth waiting for: it is Up and either has a link or may soon get its first
     /// one. A peer that has just crashed, or that cannot be linked, therefore blocks nothing.
-    pub(crate) fn is_in_reach(&self, peer: &Peer) -> bool {
-        peer.up && (peer.is_linked() || self.life.round() < peer.link.awaited_until)
+    pub(crate) fn is_reachable(&self, peer: &Peer) -> bool {
+        peer.up && (peer.is_linked() || self.uptime.round() < peer.link.connect_deadline)
     }
 
-    pub(crate) fn peers_in_reach(&self) -> impl Iterator<Item = &Peer> {
-        self.peers.values().filter(|peer| self.is_in_reach(peer))
+    pub(crate) fn reachable_peers(&self) -> impl Iterator<Item = &Peer> {
+        self.peers.values().filter(|peer| self.is_reachable(peer))
     }
 
     /// The interest version that every reachable peer has acknowledged.
-    pub fn interest_noted(&self) -> u64 {
-        self.peers_in_reach().map(|peer| peer.link.interest_noted).min().unwrap_or(self.interest_version)
+    pub fn acked_interest_version(&self) -> u64 {
+        self.reachable_peers().map(|peer| peer.link.interest_acked).min().unwrap_or(self.interest_version)
     }
 
     pub(crate) fn wire_vector(&self) -> WireVector {

@@ -20,13 +20,13 @@ pub(crate) struct Pulls {
     lags: BTreeMap<Origin, Lag>,
     last: u64,
     /// The pulls up to this one were sent before the last snapshot was loaded.
-    answered_by_snapshot: u64,
+    superseded_through: u64,
 }
 
 impl Pulls {
     /// Records that a peer has an origin's operations up to `target` and this node does not. They are pulled no earlier
     /// than the next round, because they are probably in flight.
-    pub(crate) fn note_lag(&mut self, origin: Origin, target: u64, from: Origin, round: u64) {
+    pub(crate) fn record_lag(&mut self, origin: Origin, target: u64, from: Origin, round: u64) {
         self.lags.entry(origin).or_insert(Lag { target, from, round });
     }
 
@@ -35,28 +35,28 @@ impl Pulls {
     pub(super) fn take_due(&mut self, round: u64, applied: impl Fn(Origin) -> u64) -> Vec<Origin> {
         let mut from = Vec::new();
         self.lags.retain(|origin, lag| {
-            let waits = lag.round >= round;
-            if !waits && applied(*origin) < lag.target && !from.contains(&lag.from) {
+            let is_recent = lag.round >= round;
+            if !is_recent && applied(*origin) < lag.target && !from.contains(&lag.from) {
                 from.push(lag.from);
             }
-            waits
+            is_recent
         });
         from
     }
 
     /// The number of a new pull.
-    pub(super) fn next(&mut self) -> u64 {
+    pub(super) fn next_number(&mut self) -> u64 {
         self.last += 1;
         self.last
     }
 
     /// Records that a snapshot was loaded, which satisfies all earlier pulls.
-    pub(super) fn answer_all(&mut self) {
-        self.answered_by_snapshot = self.last;
+    pub(super) fn supersede_all(&mut self) {
+        self.superseded_through = self.last;
     }
 
-    pub(super) fn is_answered(&self, number: u64) -> bool {
-        number <= self.answered_by_snapshot
+    pub(super) fn is_superseded(&self, number: u64) -> bool {
+        number <= self.superseded_through
     }
 
     pub(crate) fn forget_origin(&mut self, origin: Origin) {

@@ -4,21 +4,21 @@ use bytes::Bytes;
 use headcount_cluster::Origin;
 use headcount_cluster::knobs::Knob;
 
-use super::Turn;
+use super::SendTurn;
 use crate::core::State;
 use crate::outbox::Due;
 use crate::wire;
 use crate::wire::Frame;
 
 /// The byte budget for frames that a calling thread sends itself. No new frame is started beyond it.
-const FEW_BYTES: usize = 4096;
+const DIRECT_WRITE_BYTES: usize = 4096;
 
 impl State {
     /// The next few frames of the ordered stream to a peer; none while large messages wait.
-    pub(crate) fn poll_few(&mut self, to: Origin) -> Vec<Bytes> {
+    pub(crate) fn poll_direct_write(&mut self, to: Origin) -> Vec<Bytes> {
         let (mut frames, mut bytes) = (Vec::new(), self.peers.get(&to).map_or(0, |peer| peer.outbox.message_bytes()));
         // With their headers, the frames must fit above the low watermark of the link's queue.
-        let most_bytes = Knob::StreamQueueBytes.cap(16 * FEW_BYTES) / 16;
+        let most_bytes = Knob::StreamQueueBytes.cap(16 * DIRECT_WRITE_BYTES) / 16;
         while bytes < most_bytes
             && let Some(frame) = self.poll_stream(to)
         {
@@ -30,12 +30,12 @@ impl State {
 
     /// The next frame of the ordered stream to a peer; `None` when nothing is due.
     pub fn poll_stream(&mut self, to: Origin) -> Option<Bytes> {
-        let head = self.written();
+        let head = self.last_seq();
         let peer = self.peers.get_mut(to).filter(|peer| peer.is_linked())?;
-        if peer.outbox.owes_part() {
+        if peer.outbox.is_part_due() {
             return peer.outbox.take_part().map(Bytes::from);
         }
-        if let Some(frame) = peer.link.confirming.next_frame() {
+        if let Some(frame) = peer.link.acks.next_frame() {
             return Some(wire::encode(&frame).into());
         }
         let waiting = peer.outbox.len();
@@ -45,10 +45,10 @@ impl State {
             None => {
                 // Alternate, so that a node that writes continuously still serves repairs.
                 let turn = peer.link.turn;
-                peer.link.turn = if turn == Turn::Push { Turn::Repair } else { Turn::Push };
+                peer.link.turn = if turn == SendTurn::Push { SendTurn::Repair } else { SendTurn::Push };
                 match turn {
-                    Turn::Push => self.own_ops_frame(to, head).or_else(|| self.repair_frame(to)),
-                    Turn::Repair => self.repair_frame(to).or_else(|| self.own_ops_frame(to, head)),
+                    SendTurn::Push => self.own_ops_frame(to, head).or_else(|| self.repair_frame(to)),
+                    SendTurn::Repair => self.repair_frame(to).or_else(|| self.own_ops_frame(to, head)),
                 }
             }
         };
@@ -72,7 +72,7 @@ impl State {
         if cursor > until {
             return None;
         }
-        let Some(run) = me.log.run(cursor, until, self.portions.frame_bytes) else {
+        let Some(run) = me.log.run(cursor, until, self.batch_sizes.frame_bytes) else {
             // The log was pruned past the peer's cursor. The peer will detect the lag from a vector and pull.
             peer.link.cursor = None;
             return None;
@@ -80,7 +80,7 @@ impl State {
         peer.link.cursor = Some(cursor + run.count);
         let mut bytes = wire::encode(&Frame::Ops { origin: me.origin, first: run.first, count: run.count });
         bytes.extend_from_slice(run.bytes);
-        peer.outbox.let_pass(bytes.len());
+        peer.outbox.record_overtake(bytes.len());
         Some(bytes)
     }
 
@@ -88,6 +88,6 @@ impl State {
     /// those through anti-entropy.
     fn queued_frame(&mut self, to: Origin) -> Option<Vec<u8>> {
         let peer = self.peers.get_mut(to)?;
-        peer.outbox.take(peer.link.cursor.unwrap_or(u64::MAX), self.portions.frame_bytes)
+        peer.outbox.take(peer.link.cursor.unwrap_or(u64::MAX), self.batch_sizes.frame_bytes)
     }
 }

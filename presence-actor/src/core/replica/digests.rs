@@ -6,93 +6,96 @@
 use std::ops::ControlFlow;
 
 use super::Replica;
+use crate::batch_sizes::BatchSizes;
 use crate::blob::Blob;
 use crate::dot::Tag;
-use crate::portions::Portions;
 use crate::store::digest::Digest;
-use crate::store::entry::Entry;
-use crate::store::register::Row;
-use crate::store::walk::{Cursor, Piece};
-use crate::wire::{KeyDigests, RowDigest, RowSlot};
+use crate::store::key_state::KeyState;
+use crate::store::register::Entry;
+use crate::store::scan::{ScanCursor, ScanItem};
+use crate::wire::{EntryDigest, EntrySlot, KeyDigests};
 
 /// Bytes of names and values after which a batch ends. Hashing them takes about a tenth of a millisecond.
-const HASHED_BYTES: usize = 1024 * 1024;
+const MAX_HASHED_BYTES: usize = 1024 * 1024;
 
 impl Replica {
     /// The digests of the next entries of a scan. Skips entries that the version vector does not cover yet.
-    pub(crate) fn next_digests(&self, cursor: &mut Cursor, portions: Portions) -> Vec<KeyDigests> {
+    pub(crate) fn next_digests(&self, cursor: &mut ScanCursor, batch_sizes: BatchSizes) -> Vec<KeyDigests> {
         let mut digest = Digest::new(&self.origins);
         let mut batch: Vec<KeyDigests> = Vec::new();
-        let mut rows = 0;
+        let mut entries = 0;
         let mut name_bytes = 0;
-        self.keyspace.walk(cursor, |key, piece| {
-            digest.hash_piece(key, piece, |tag, hash| {
+        self.keyspace.scan(cursor, |key, item| {
+            digest.hash_item(key, item, |tag, hash| {
                 if self.origins.get(tag.origin).applied < tag.seq {
                     return;
                 }
                 if batch.last().is_none_or(|last| last.key != *key) {
                     name_bytes += key.len();
-                    batch.push(KeyDigests { key: key.clone(), rows: Vec::new() });
+                    batch.push(KeyDigests { key: key.clone(), entries: Vec::new() });
                 }
-                let row = self.row_digest(piece, tag, hash);
-                if let RowSlot::Field(name) | RowSlot::Member(name) = &row.slot {
+                let entry = self.entry_digest(item, tag, hash);
+                if let EntrySlot::Field(name) | EntrySlot::Member(name) = &entry.slot {
                     name_bytes += name.len();
                 }
                 if let Some(last) = batch.last_mut() {
-                    last.rows.push(row);
+                    last.entries.push(entry);
                 }
             });
-            rows += piece.rows();
-            let is_full =
-                rows >= portions.chunk_rows || name_bytes >= portions.frame_bytes || digest.bytes() >= HASHED_BYTES;
+            entries += item.entry_count();
+            let is_full = entries >= batch_sizes.chunk_entries
+                || name_bytes >= batch_sizes.frame_bytes
+                || digest.bytes() >= MAX_HASHED_BYTES;
             if is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
         batch
     }
 
-    fn row_digest(&self, piece: Piece<'_>, tag: &Tag, hash: u64) -> RowDigest {
-        let slot = match piece {
-            Piece::String(_) => RowSlot::String,
-            Piece::Expiry(_) => RowSlot::Expiry,
-            Piece::Member(member, _) => RowSlot::Member(member.clone()),
-            Piece::Element(name, _) => RowSlot::Element(*name),
-            Piece::Field(field, _) => RowSlot::Field(field.clone()),
+    fn entry_digest(&self, item: ScanItem<'_>, tag: &Tag, hash: u64) -> EntryDigest {
+        let slot = match item {
+            ScanItem::String(_) => EntrySlot::String,
+            ScanItem::Expiry(_) => EntrySlot::Expiry,
+            ScanItem::Member(member, _) => EntrySlot::Member(member.clone()),
+            ScanItem::Element(name, _) => EntrySlot::Element(*name),
+            ScanItem::Field(field, _) => EntrySlot::Field(field.clone()),
         };
         let owned_by = (!tag.owner.is_shared()).then(|| self.origins.name(tag.origin));
-        RowDigest { slot, seq: tag.seq, owned_by, hash: hash as u32 }
+        EntryDigest { slot, seq: tag.seq, owned_by, hash: hash as u32 }
     }
 
     /// Whether an entry is stored here with the same content, or `None` if its owner is Gone.
-    pub(crate) fn stores_row(&self, key: &Blob, row: &RowDigest) -> Option<bool> {
-        if row.owned_by.is_some_and(|origin| self.origins.is_gone(origin)) {
+    pub(crate) fn has_entry(&self, key: &Blob, entry: &EntryDigest) -> Option<bool> {
+        if entry.owned_by.is_some_and(|origin| self.origins.is_gone(origin)) {
             return None;
         }
         let mut digest = Digest::new(&self.origins);
         let mut is_stored = false;
-        for piece in self.keyspace.keys.get(key).into_iter().flat_map(|entry| pieces(entry, row)) {
-            digest.hash_piece(key, piece, |_, hash| is_stored |= hash as u32 == row.hash);
+        for item in self.keyspace.keys.get(key).into_iter().flat_map(|key_state| candidate_items(key_state, entry)) {
+            digest.hash_item(key, item, |_, hash| is_stored |= hash as u32 == entry.hash);
         }
         Some(is_stored)
     }
 }
 
 /// The pieces of a key that may contain an entry.
-fn pieces<'a>(entry: &'a Entry, row: &'a RowDigest) -> Vec<Piece<'a>> {
-    let rows_of = |field| {
-        let rows = entry.register(field).into_iter().flat_map(|register| register.rows.iter());
-        rows.filter(|stored: &&Row| stored.tag.seq == row.seq)
+fn candidate_items<'a>(key_state: &'a KeyState, entry: &'a EntryDigest) -> Vec<ScanItem<'a>> {
+    let entries_of = |field| {
+        let entries = key_state.register(field).into_iter().flat_map(|register| register.entries.iter());
+        entries.filter(|stored: &&Entry| stored.tag.seq == entry.seq)
     };
-    match &row.slot {
-        RowSlot::String => rows_of(None).map(Piece::String).collect(),
-        RowSlot::Field(field) => rows_of(Some(field)).map(|stored| Piece::Field(field, stored)).collect(),
-        RowSlot::Expiry => vec![Piece::Expiry(entry.expiry())],
-        RowSlot::Member(member) => {
-            let tags = entry.set().and_then(|set| set.rows.get(member)).into_iter().flat_map(|tags| tags.iter());
-            tags.filter(|tag| tag.seq == row.seq).map(|tag| Piece::Member(member, std::slice::from_ref(tag))).collect()
+    match &entry.slot {
+        EntrySlot::String => entries_of(None).map(ScanItem::String).collect(),
+        EntrySlot::Field(field) => entries_of(Some(field)).map(|stored| ScanItem::Field(field, stored)).collect(),
+        EntrySlot::Expiry => vec![ScanItem::Expiry(key_state.expiry())],
+        EntrySlot::Member(member) => {
+            let tags = key_state.set().and_then(|set| set.entries.get(member)).into_iter().flat_map(|tags| tags.iter());
+            tags.filter(|tag| tag.seq == entry.seq)
+                .map(|tag| ScanItem::Member(member, std::slice::from_ref(tag)))
+                .collect()
         }
-        RowSlot::Element(name) => {
-            let element = entry.list().and_then(|list| list.elements.get(name));
-            element.map(|element| Piece::Element(name, element)).into_iter().collect()
+        EntrySlot::Element(name) => {
+            let element = key_state.list().and_then(|list| list.elements.get(name));
+            element.map(|element| ScanItem::Element(name, element)).into_iter().collect()
         }
     }
 }

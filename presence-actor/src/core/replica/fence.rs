@@ -9,16 +9,16 @@
 use headcount_cluster::{Hlc, codec};
 
 use super::Replica;
-use crate::answers::Dot;
-use crate::op::{Action, Op, Seen};
-use crate::raw::{Raw, Several};
+use crate::atomic::Dot;
+use crate::op::{Action, ObservedEntries, Op};
+use crate::raw::{Raw, RawList};
 use crate::wire::WireVector;
 
 impl Replica {
     /// Records an operation that a home node wrote for this node. Everything this node does later is ordered after it.
     pub(crate) fn depend_on(&mut self, dot: Dot) {
         if dot.origin != self.origin() {
-            raise(&mut self.unfenced, dot);
+            advance_vector(&mut self.unfenced, dot);
         }
     }
 
@@ -36,16 +36,16 @@ impl Replica {
         if dots.is_empty() {
             return;
         }
-        let seen = Seen { dots, counts: Vec::new() };
-        let action = Action::Srem { key: Raw(&[]), members: Several(std::iter::empty().collect()), seen };
+        let observed = ObservedEntries { dots, counts: Vec::new() };
+        let action = Action::Srem { key: Raw(&[]), members: RawList(std::iter::empty().collect()), observed };
         // A fence adds no entry, so its timestamp orders nothing.
-        let op = Op { stamp: Hlc::default(), answers: None, action };
-        self.number(|bytes| codec::append(&op, bytes));
+        let op = Op { stamp: Hlc::default(), result: None, action };
+        self.append_op(|bytes| codec::append(&op, bytes));
     }
 }
 
 /// Makes a vector cover an operation.
-pub(crate) fn raise(vector: &mut WireVector, dot: Dot) {
+pub(crate) fn advance_vector(vector: &mut WireVector, dot: Dot) {
     match vector.iter_mut().find(|(origin, _)| *origin == dot.origin) {
         Some((_, seq)) => *seq = dot.seq.max(*seq),
         None => vector.push((dot.origin, dot.seq)),

@@ -12,110 +12,114 @@ use headcount_cluster::WallMs;
 use headcount_cluster::knobs::Knob;
 
 use super::observe::Observed;
-use super::{Currency, Replica};
+use super::{Freshness, Replica};
 use crate::dot::Tag;
-use crate::op::{Action, Seen, SeenCount};
-use crate::raw::{Raw, Several};
-use crate::store::authors::Standing;
-use crate::store::register::{Contribution, Register, rank};
+use crate::op::{Action, ObservedContribution, ObservedEntries};
+use crate::raw::{Raw, RawList};
+use crate::store::authors::OriginStatus;
+use crate::store::register::{Contribution, Register, write_order};
 
 /// The maximum number of contributions in one fold. Each repeats its field name, and an operation must fit into a
 /// frame.
-const MOST_FOLDED: usize = 32;
+const MAX_FOLDED_CONTRIBUTIONS: usize = 32;
 
 impl Replica {
-    fn may_fold(&self) -> bool {
-        self.origins.any_dormant() && self.currency == Currency::Current
+    fn can_fold(&self) -> bool {
+        self.origins.has_dormant() && self.freshness == Freshness::Current
     }
 
     /// Removes the entries of dormant origins from each member, except the latest one.
     pub(super) fn fold_members(&mut self, key: &[u8], members: &[&[u8]], now: WallMs) {
-        if !self.may_fold() {
+        if !self.can_fold() {
             return;
         }
         for member in members {
-            let tags = self.keyspace.keys.get(key).and_then(|entry| entry.set()?.rows.get(member));
+            let tags = self.keyspace.keys.get(key).and_then(|key_state| key_state.set()?.entries.get(member));
             // A removal also removes all of its author's entries.
             let Some(tags) = tags.filter(|tags| tags.iter().all(|tag| tag.origin != self.me)) else { continue };
             let dormant = || tags.iter().filter(|tag| self.origins.is_dormant(tag.origin));
-            let latest = dormant().max_by_key(|tag| rank(tag, &self.origins));
-            let mut observed = Observed::nothing(self.me);
-            dormant().filter(|tag| Some(*tag) != latest).for_each(|tag| observed.note(tag));
+            let latest = dormant().max_by_key(|tag| write_order(tag, &self.origins));
+            let mut observed = Observed::new(self.me);
+            dormant().filter(|tag| Some(*tag) != latest).for_each(|tag| observed.add(tag));
             let seen = observed.seen(&self.origins);
             if !seen.dots.is_empty() {
-                let members = Several([Raw(member)].as_slice().into());
-                self.commit(now, Action::Srem { key: Raw(key), members, seen });
+                let members = RawList([Raw(member)].as_slice().into());
+                self.commit(now, Action::Srem { key: Raw(key), members, observed: seen });
             }
         }
     }
 
     /// Folds the contributions of dormant origins to a string or a field.
     pub(super) fn fold_counter(&mut self, key: &[u8], field: Option<&[u8]>, now: WallMs) {
-        while self.may_fold()
-            && let Some(seen) = self.next_fold(key, field)
+        while self.can_fold()
+            && let Some(observed) = self.next_fold(key, field)
         {
             let action = match field {
-                None => Action::Del { key: Raw(key), seen },
-                Some(field) => Action::Hdel { key: Raw(key), fields: Several([Raw(field)].as_slice().into()), seen },
+                None => Action::Del { key: Raw(key), observed },
+                Some(field) => {
+                    Action::Hdel { key: Raw(key), fields: RawList([Raw(field)].as_slice().into()), observed }
+                }
             };
             self.commit(now, action);
         }
     }
 
-    fn next_fold<'a>(&self, key: &[u8], field: Option<&'a [u8]>) -> Option<Seen<'a>> {
-        let entry = self.keyspace.keys.get(key)?;
+    fn next_fold<'a>(&self, key: &[u8], field: Option<&'a [u8]>) -> Option<ObservedEntries<'a>> {
+        let key_state = self.keyspace.keys.get(key)?;
         // A removal also removes all of its author's entries, and a `Del` affects more than the string.
-        let register = entry.register(field).filter(|it| it.rows.iter().all(|row| row.tag.origin != self.me))?;
-        if field.is_none() && (entry.is_mixed() || !entry.expiry().is_empty()) {
+        let register =
+            key_state.register(field).filter(|it| it.entries.iter().all(|entry| entry.tag.origin != self.me))?;
+        if field.is_none() && (key_state.is_mixed() || !key_state.expiry().is_empty()) {
             return None;
         }
-        let rows = self.foldable(register);
+        let entries = self.foldable(register);
         // A partial erasure must come after the previous one and before the last increment. Nodes number an erasure of
         // real increments differently, so no fold can follow one.
         let has_room =
             |tag: &Tag, count: &Contribution| count.erased_through < count.epoch.min(tag.seq.saturating_sub(1));
-        let last = rows.iter().rposition(|(tag, count)| has_room(tag, count)).filter(|last| *last > 0)?;
-        let (folded, target) = (&rows[..last], rows[last]);
+        let last = entries.iter().rposition(|(tag, count)| has_room(tag, count)).filter(|last| *last > 0)?;
+        let (folded, target) = (&entries[..last], entries[last]);
         let amount = |count: &Contribution| i128::from(count.total) - i128::from(count.erased);
         let sum: i128 = folded.iter().map(|(_, count)| amount(count)).sum();
         let erased = i64::try_from(i128::from(target.1.erased) - sum).ok()?;
 
         let erasure = |(tag, count): (&Tag, &Contribution), seq, total| {
             let origin = self.origins.name(tag.origin);
-            SeenCount { field: field.map(Raw), origin, owner: tag.owner, epoch: count.epoch, seq, total }
+            ObservedContribution { field: field.map(Raw), origin, owner: tag.owner, epoch: count.epoch, seq, total }
         };
-        let mut counts: Vec<_> = folded.iter().map(|row| erasure(*row, row.0.seq, row.1.total)).collect();
+        let mut counts: Vec<_> = folded.iter().map(|entry| erasure(*entry, entry.0.seq, entry.1.total)).collect();
         let dots = counts.iter().map(|count| (count.origin, count.seq)).collect();
         counts.push(erasure(target, target.1.erased_through + 1, erased));
         // These erase nothing. They make peers wait for the folds that this one builds on.
         let recent = contributions(register).filter(|(tag, _)| !self.origins.is_dormant(tag.origin));
-        counts.extend(recent.map(|row| SeenCount { field: None, ..erasure(row, 0, 0) }));
-        Some(Seen { dots, counts })
+        counts.extend(recent.map(|entry| ObservedContribution { field: None, ..erasure(entry, 0, 0) }));
+        Some(ObservedEntries { dots, counts })
     }
 
     /// The earliest contributions of dormant origins, up to the first whose origin may be dormant elsewhere but is not
     /// here.
     fn foldable<'a>(&self, register: &'a Register) -> Vec<(&'a Tag, &'a Contribution)> {
         // A removal cannot erase a contribution and keep a value that the same origin wrote earlier.
-        let values = register.rows.iter().filter(|row| row.contribution().is_none());
-        let setters: Vec<_> = values.map(|row| row.tag.origin).collect();
+        let values = register.entries.iter().filter(|entry| entry.contribution().is_none());
+        let setters: Vec<_> = values.map(|entry| entry.tag.origin).collect();
         // The file of a node removed with `FORGET` may still return, with a different fold of these entries or more
         // increments.
-        let floor = self.written_off_at();
-        let takes_part = |tag: &Tag| {
-            self.origins.standing(tag.origin) != Standing::Up
+        let floor = self.last_forget_stamp();
+        let is_eligible = |tag: &Tag| {
+            self.origins.status(tag.origin) != OriginStatus::Up
                 && !setters.contains(&tag.origin)
                 && Some(tag.stamp) > floor
         };
-        let mut rows: Vec<_> = contributions(register).filter(|(tag, _)| takes_part(tag)).collect();
-        rows.sort_unstable_by_key(|(tag, _)| rank(tag, &self.origins));
-        rows.into_iter()
+        let mut entries: Vec<_> = contributions(register).filter(|(tag, _)| is_eligible(tag)).collect();
+        entries.sort_unstable_by_key(|(tag, _)| write_order(tag, &self.origins));
+        entries
+            .into_iter()
             .take_while(|(tag, _)| self.origins.is_dormant(tag.origin))
-            .take(Knob::FoldedRows.cap(MOST_FOLDED))
+            .take(Knob::FoldedEntries.cap(MAX_FOLDED_CONTRIBUTIONS))
             .collect()
     }
 }
 
 fn contributions(register: &Register) -> impl Iterator<Item = (&Tag, &Contribution)> {
-    register.rows.iter().filter_map(|row| Some((&row.tag, row.contribution()?)))
+    register.entries.iter().filter_map(|entry| Some((&entry.tag, entry.contribution()?)))
 }

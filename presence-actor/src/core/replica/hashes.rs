@@ -7,32 +7,32 @@ use headcount_cluster::WallMs;
 
 use super::Replica;
 use super::observe::Observed;
-use super::write::in_operations;
+use super::write::split_into_ops;
 use crate::dot::Owner;
 use crate::error::Result;
 use crate::op::Action;
-use crate::raw::{Raw, Several};
+use crate::raw::{Raw, RawList};
 use crate::reply::Type;
-use crate::store::entry::{Entry, Fields};
-use crate::store::register::View;
+use crate::store::key_state::{Fields, KeyState};
+use crate::store::register::VisibleValue;
 
 impl Replica {
-    /// The fields of a hash; `None` when there is no such key.
+    /// The fields of a hash; `Disconnected` when there is no such key.
     pub(crate) fn fields(&self, key: &[u8], now: WallMs) -> Result<Option<&Fields>> {
         self.check_open()?;
-        Ok(self.typed(key, Type::Hash, now)?.and_then(|entry| entry.hash()))
+        Ok(self.lookup_typed(key, Type::Hash, now)?.and_then(|key_state| key_state.hash()))
     }
 
-    fn field<'a>(&'a self, fields: Option<&'a Fields>, field: &[u8]) -> Option<View<'a>> {
-        fields?.rows.get(field)?.view(&self.origins)
+    fn field<'a>(&'a self, fields: Option<&'a Fields>, field: &[u8]) -> Option<VisibleValue<'a>> {
+        fields?.registers.get(field)?.view(&self.origins)
     }
 
     /// `HSET key field value..`. `pairs` alternates fields and values. A field given twice keeps its last value.
     pub fn hset(&mut self, owner: Owner, key: &[u8], pairs: &[&[u8]], now: WallMs) -> Result<usize> {
-        self.check_room(key)?;
+        self.check_key_and_memory(key)?;
         self.limits.check_values("hset", pairs)?;
         if let [field, value] = pairs
-            && self.hset_again(owner, key, [field, value], now)
+            && self.try_overwrite_field(owner, key, [field, value], now)
         {
             return Ok(0);
         }
@@ -40,44 +40,44 @@ impl Replica {
     }
 
     pub(crate) fn write_fields(&mut self, owner: Owner, key: &[u8], pairs: &[&[u8]], now: WallMs) -> Result<usize> {
-        self.bury(key, now)?;
-        let is_hash = self.aimed(key, Type::Hash, now)?.is_some();
-        let mut fields = self.keyspace.keys.get_mut(key).filter(|_| is_hash).and_then(Entry::hash_mut);
-        let mut observed = Observed::nothing(self.me);
-        let mut written: Several<'_> = Several(smallvec::SmallVec::new());
+        self.purge_expired(key, now)?;
+        let is_hash = self.lookup_for_write(key, Type::Hash, now)?.is_some();
+        let mut fields = self.keyspace.keys.get_mut(key).filter(|_| is_hash).and_then(KeyState::hash_mut);
+        let mut observed = Observed::new(self.me);
+        let mut written: RawList<'_> = RawList(smallvec::SmallVec::new());
         let mut named: BTreeSet<&[u8]> = BTreeSet::new();
         let mut added = 0;
         for pair in pairs.rchunks_exact(2) {
             if pairs.len() > 2 && !named.insert(pair[0]) {
                 continue;
             }
-            let register = fields.as_deref_mut().and_then(|fields| fields.rows.aim(pair[0]));
+            let register = fields.as_deref_mut().and_then(|fields| fields.registers.lookup_for_write(pair[0]));
             added += usize::from(register.is_none_or(|register| register.view(&self.origins).is_none()));
             if let Some(register) = register {
-                observed.note_register(Some(pair[0]), register, &self.origins);
+                observed.add_register(Some(pair[0]), register, &self.origins);
             }
             written.0.push(Raw(pair[0]));
             written.0.push(Raw(pair[1]));
         }
-        if observed.is_heavy() {
+        if observed.is_full() {
             let fields: Vec<&[u8]> = written.0.chunks_exact(2).map(|pair| pair[0].0).collect();
             self.remove_fields(key, &fields, now);
-            observed = Observed::nothing(self.me);
+            observed = Observed::new(self.me);
         }
         let seen = observed.seen(&self.origins);
-        self.commit(now, Action::Hset { key: Raw(key), pairs: written, owner, seen });
+        self.commit(now, Action::Hset { key: Raw(key), pairs: written, owner, observed: seen });
         Ok(added)
     }
 
     /// `HGET key field`.
     pub fn hget(&self, key: &[u8], field: &[u8], now: WallMs) -> Result<Option<Bytes>> {
-        Ok(self.field(self.fields(key, now)?, field).map(View::to_bytes))
+        Ok(self.field(self.fields(key, now)?, field).map(VisibleValue::to_bytes))
     }
 
     /// `HGETALL key`.
     pub fn hgetall(&self, key: &[u8], now: WallMs) -> Result<Vec<(Bytes, Bytes)>> {
-        let rows = self.fields(key, now)?.into_iter().flat_map(|fields| fields.rows.iter());
-        let seen = rows.filter_map(|(field, register)| Some((field, register.view(&self.origins)?)));
+        let entries = self.fields(key, now)?.into_iter().flat_map(|fields| fields.registers.iter());
+        let seen = entries.filter_map(|(field, register)| Some((field, register.view(&self.origins)?)));
         Ok(seen.map(|(field, view)| (field.to_bytes(), view.to_bytes())).collect())
     }
 
@@ -100,14 +100,15 @@ impl Replica {
     /// Like [`hdel`](Self::hdel), without a limit on the number of fields.
     pub fn drop_fields(&mut self, key: &[u8], fields: &[&[u8]], now: WallMs) -> Result<usize> {
         let hash = self.fields(key, now)?;
-        let there: BTreeSet<&[u8]> = fields.iter().copied().filter(|field| self.field(hash, field).is_some()).collect();
-        if !there.is_empty() {
-            let names: Vec<&[u8]> = there.iter().copied().collect();
+        let existing: BTreeSet<&[u8]> =
+            fields.iter().copied().filter(|field| self.field(hash, field).is_some()).collect();
+        if !existing.is_empty() {
+            let names: Vec<&[u8]> = existing.iter().copied().collect();
             self.in_bulk(key, names.len(), now, |replica| {
-                in_operations(&names).for_each(|names| replica.remove_fields(key, names, now));
+                split_into_ops(&names).for_each(|names| replica.remove_fields(key, names, now));
             });
-            self.settle_empty(key, now);
+            self.clear_expiry_if_empty(key, now);
         }
-        Ok(there.len())
+        Ok(existing.len())
     }
 }

@@ -12,9 +12,9 @@ use crate::reply::Type;
 
 /// The contents of a key on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Inspected {
+pub struct KeyInfo {
     /// The key's type.
-    pub shape: Type,
+    pub key_type: Type,
     /// The key's home node, or `None` on a standalone node.
     pub home: Option<NodeId>,
     /// The time until it expires.
@@ -22,12 +22,12 @@ pub struct Inspected {
     /// How many items it has.
     pub count: usize,
     /// The first items, up to the requested limit.
-    pub items: Vec<Item>,
+    pub items: Vec<KeyItem>,
 }
 
 /// A value, a member, a field or an element.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Item {
+pub struct KeyItem {
     /// The field name, if the key is a hash.
     pub field: Option<Bytes>,
     /// The value, truncated to the requested limit.
@@ -40,7 +40,7 @@ pub struct Item {
 
 /// Limits on how much of a key is returned.
 #[derive(Debug, Clone, Copy)]
-pub struct Most {
+pub struct InspectLimits {
     /// The maximum number of items.
     pub items: usize,
     /// The maximum number of bytes of each value or field name.
@@ -49,37 +49,37 @@ pub struct Most {
 
 impl Replica {
     /// Describes the visible contents of a key. Returns `None` if the key does not exist.
-    pub(crate) fn look_at(&self, key: &[u8], home: Origin, most: Most, now: WallMs) -> Option<Inspected> {
-        let (entry, shape) = self.live(key, now)?;
+    pub(crate) fn describe_key(&self, key: &[u8], home: Origin, limits: InspectLimits, now: WallMs) -> Option<KeyInfo> {
+        let (key_state, key_type) = self.lookup(key, now)?;
         let authors = &*self.origins;
-        let deadline = entry.deadline(authors);
+        let deadline = key_state.deadline(authors);
         let string = || {
-            let tags = entry.string().rows.iter().map(|row| &row.tag);
-            entry.string().view(authors).map(|value| self.item(None, &value.as_bytes(), tags, most))
+            let tags = key_state.string().entries.iter().map(|entry| &entry.tag);
+            key_state.string().view(authors).map(|value| self.describe_item(None, &value.as_bytes(), tags, limits))
         };
-        let (count, items) = match shape {
+        let (count, items) = match key_type {
             Type::String => (1, string().into_iter().collect()),
-            Type::Set => entry.set().map_or((0, Vec::new()), |set| {
-                let rows = set.rows.iter().filter(|(_, tags)| tags.iter().any(|tag| authors.sees(tag)));
-                let items = rows.map(|(member, tags)| self.item(None, member, tags.iter(), most));
-                (set.len(authors), items.take(most.items).collect())
+            Type::Set => key_state.set().map_or((0, Vec::new()), |set| {
+                let entries = set.entries.iter().filter(|(_, tags)| tags.iter().any(|tag| authors.is_visible(tag)));
+                let items = entries.map(|(member, tags)| self.describe_item(None, member, tags.iter(), limits));
+                (set.len(authors), items.take(limits.items).collect())
             }),
-            Type::Hash => entry.hash().map_or((0, Vec::new()), |hash| {
-                let rows = hash.rows.iter().filter_map(|(field, register)| {
-                    let tags = register.rows.iter().map(|row| &row.tag);
-                    register.view(authors).map(|value| self.item(Some(field), &value.as_bytes(), tags, most))
+            Type::Hash => key_state.hash().map_or((0, Vec::new()), |hash| {
+                let entries = hash.registers.iter().filter_map(|(field, register)| {
+                    let tags = register.entries.iter().map(|entry| &entry.tag);
+                    register.view(authors).map(|value| self.describe_item(Some(field), &value.as_bytes(), tags, limits))
                 });
-                (hash.len(authors), rows.take(most.items).collect())
+                (hash.len(authors), entries.take(limits.items).collect())
             }),
-            Type::List => entry.list().map_or((0, Vec::new()), |list| {
+            Type::List => key_state.list().map_or((0, Vec::new()), |list| {
                 let items = list
                     .iter(authors)
-                    .map(|(name, element)| self.item(None, &element.value, [&element.tag(name)], most));
-                (list.len(authors), items.take(most.items).collect())
+                    .map(|(name, element)| self.describe_item(None, &element.value, [&element.tag(name)], limits));
+                (list.len(authors), items.take(limits.items).collect())
             }),
         };
-        Some(Inspected {
-            shape,
+        Some(KeyInfo {
+            key_type,
             home: self.author(home).node,
             expires_in: deadline.map(|deadline| Duration::from_millis(deadline.at.since_ms(now))),
             count,
@@ -87,25 +87,25 @@ impl Replica {
         })
     }
 
-    fn item<'a>(
+    fn describe_item<'a>(
         &self,
         field: Option<&[u8]>,
         value: &[u8],
         tags: impl IntoIterator<Item = &'a Tag>,
-        most: Most,
-    ) -> Item {
-        let begin = |bytes: &[u8]| Bytes::copy_from_slice(&bytes[..bytes.len().min(most.bytes)]);
+        limits: InspectLimits,
+    ) -> KeyItem {
+        let truncate = |bytes: &[u8]| Bytes::copy_from_slice(&bytes[..bytes.len().min(limits.bytes)]);
         let mut owners = BTreeSet::new();
-        for tag in tags.into_iter().filter(|tag| self.origins.sees(tag)) {
+        for tag in tags.into_iter().filter(|tag| self.origins.is_visible(tag)) {
             if tag.owner.is_shared() {
                 owners.clear();
                 break;
             }
             owners.extend(self.author(self.origins.name(tag.origin)).node);
         }
-        Item {
-            field: field.map(begin),
-            value: begin(value),
+        KeyItem {
+            field: field.map(truncate),
+            value: truncate(value),
             value_bytes: value.len(),
             owners: owners.into_iter().collect(),
         }

@@ -17,7 +17,7 @@ impl Replica {
     pub fn exists(&self, keys: &[&[u8]], now: WallMs) -> Result<usize> {
         self.check_open()?;
         self.limits.check_values("exists", keys)?;
-        Ok(keys.iter().filter(|key| self.live(key, now).is_some()).count())
+        Ok(keys.iter().filter(|key| self.lookup(key, now).is_some()).count())
     }
 
     /// `DEL key..`
@@ -26,7 +26,7 @@ impl Replica {
         self.limits.check_values("del", keys)?;
         let mut deleted = 0;
         for key in keys {
-            if self.live(key, now).is_some() {
+            if self.lookup(key, now).is_some() {
                 self.remove_observed(key, now);
                 deleted += 1;
             }
@@ -46,11 +46,11 @@ impl Replica {
         if at <= now {
             return Ok(self.del(&[key], now)? > 0);
         }
-        let is_there = self.live(key, now).is_some();
-        if is_there {
+        let exists = self.lookup(key, now).is_some();
+        if exists {
             self.write_expiry(key, Some(at), now);
         }
-        Ok(is_there)
+        Ok(exists)
     }
 
     /// `PERSIST key`.
@@ -73,29 +73,29 @@ impl Replica {
     /// A key's deadline: `Some(None)` if it has none, and `None` if the key does not exist.
     #[allow(clippy::option_option)]
     pub fn expires_at(&self, key: &[u8], now: WallMs) -> Option<Option<WallMs>> {
-        self.live(key, now).map(|(entry, _)| entry.deadline(&self.origins).map(|deadline| deadline.at))
+        self.lookup(key, now).map(|(key_state, _)| key_state.deadline(&self.origins).map(|deadline| deadline.at))
     }
 
     /// `TYPE key`.
     pub fn type_of(&self, key: &[u8], now: WallMs) -> Option<Type> {
-        self.live(key, now).map(|(_, shape)| shape)
+        self.lookup(key, now).map(|(_, key_type)| key_type)
     }
 
     pub(super) fn write_expiry(&mut self, key: &[u8], deadline: Option<WallMs>, now: WallMs) {
-        let mut observed = Observed::nothing(self.me);
-        if let Some(entry) = self.keyspace.keys.get(key) {
-            let values = entry.string().rows.iter().map(|row| &row.tag);
+        let mut observed = Observed::new(self.me);
+        if let Some(key_state) = self.keyspace.keys.get(key) {
+            let values = key_state.string().entries.iter().map(|entry| &entry.tag);
             // Also observe one data entry, so that no node applies the deadline before the data it belongs to.
-            let member = entry.set().and_then(|set| set.rows.values().next()?.first());
-            let field = entry.hash().and_then(|hash| hash.rows.values().next()?.rows.first());
-            let element = entry.list().and_then(|list| list.elements.last_key_value());
-            element.map(|(key, element)| element.tag(key)).iter().for_each(|tag| observed.note(tag));
-            let data = member.into_iter().chain(field.map(|row| &row.tag));
-            for tag in values.chain(data).chain(entry.expiry().iter().map(|row| &row.tag)) {
-                observed.note(tag);
+            let member = key_state.set().and_then(|set| set.entries.values().next()?.first());
+            let field = key_state.hash().and_then(|hash| hash.registers.values().next()?.entries.first());
+            let element = key_state.list().and_then(|list| list.elements.last_key_value());
+            element.map(|(key, element)| element.tag(key)).iter().for_each(|tag| observed.add(tag));
+            let data = member.into_iter().chain(field.map(|entry| &entry.tag));
+            for tag in values.chain(data).chain(key_state.expiry().iter().map(|entry| &entry.tag)) {
+                observed.add(tag);
             }
         }
         let seen = observed.seen(&self.origins);
-        self.commit(now, Action::Expire { key: Raw(key), deadline, seen });
+        self.commit(now, Action::Expire { key: Raw(key), deadline, observed: seen });
     }
 }

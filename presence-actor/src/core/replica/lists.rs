@@ -7,88 +7,96 @@ use bytes::Bytes;
 use headcount_cluster::{WallMs, codec};
 
 use super::observe::Observed;
-use super::{ForCall, Replica};
-use crate::answers::Answer;
+use super::{CallContext, Replica};
+use crate::atomic::AtomicReply;
 use crate::dot::Owner;
 use crate::element::{ElementKey, End};
 use crate::error::Result;
-use crate::op::{Action, Op, Seen};
-use crate::raw::{Raw, Several};
+use crate::op::{Action, ObservedEntries, Op};
+use crate::raw::{Raw, RawList};
 use crate::reply::Type;
 use crate::store::list::List;
 
 impl Replica {
     pub(crate) fn list(&self, key: &[u8], now: WallMs) -> Result<Option<&List>> {
         self.check_open()?;
-        Ok(self.typed(key, Type::List, now)?.and_then(|entry| entry.list()))
+        Ok(self.lookup_typed(key, Type::List, now)?.and_then(|key_state| key_state.list()))
     }
 
     /// `RPUSH key value..`, `LPUSH key value..`: the last value given ends up outermost.
     pub fn push(&mut self, owner: Owner, end: End, key: &[u8], values: &[&[u8]], now: WallMs) -> Result<usize> {
-        self.check_room(key)?;
+        self.check_key_and_memory(key)?;
         self.limits.check_values(if end == End::Left { "lpush" } else { "rpush" }, values)?;
-        self.bury(key, now)?;
+        self.purge_expired(key, now)?;
         let list = self.list(key, now)?;
         let length = list.map_or(0, |list| list.len(&self.origins)) + values.len();
         // Hidden elements keep their positions, because they may become visible again.
-        let stored = self.keyspace.keys.get(key).and_then(|entry| entry.list());
-        let position = stored.map_or_else(|| List::default().position_beyond(end), |list| list.position_beyond(end));
+        let stored = self.keyspace.keys.get(key).and_then(|key_state| key_state.list());
+        let position = stored.map_or_else(|| List::default().push_position(end), |list| list.push_position(end));
         let values = values.iter().map(|value| Raw(value));
-        let values = Several(if end == End::Left { values.rev().collect() } else { values.collect() });
+        let values = RawList(if end == End::Left { values.rev().collect() } else { values.collect() });
         self.commit(now, Action::Push { key: Raw(key), position, values, owner });
         Ok(length)
     }
 
     /// `RPOP key` and `LPOP key`, on the local replica.
-    pub(crate) fn pop(&mut self, end: End, key: &[u8], call: Option<ForCall>, now: WallMs) -> Result<Answer> {
+    pub(crate) fn pop(&mut self, end: End, key: &[u8], call: Option<CallContext>, now: WallMs) -> Result<AtomicReply> {
         let Some((name, element)) = self.list(key, now)?.and_then(|list| list.at_end(end, &self.origins)) else {
-            return Ok(Answer::Nil);
+            return Ok(AtomicReply::Nil);
         };
-        let (name, answer) = (*name, Answer::Value(element.value.clone()));
-        self.take(key, name, call.zip(Some(&answer)), now);
-        Ok(answer)
+        let (name, reply) = (*name, AtomicReply::Value(element.value.clone()));
+        self.remove_element(key, name, call.zip(Some(&reply)), now);
+        Ok(reply)
     }
 
     /// Removes an element, if the list has it.
-    pub(crate) fn take(&mut self, key: &[u8], name: ElementKey, answers: Option<(ForCall, &Answer)>, now: WallMs) {
-        let Some(element) = self.keyspace.keys.aim(key).and_then(|entry| entry.list()?.elements.get(&name)) else {
+    pub(crate) fn remove_element(
+        &mut self,
+        key: &[u8],
+        name: ElementKey,
+        reply_to: Option<(CallContext, &AtomicReply)>,
+        now: WallMs,
+    ) {
+        let Some(element) =
+            self.keyspace.keys.lookup_for_write(key).and_then(|key_state| key_state.list()?.elements.get(&name))
+        else {
             return;
         };
-        let mut observed = Observed::nothing(self.me);
-        observed.note(&element.tag(&name));
+        let mut observed = Observed::new(self.me);
+        observed.add(&element.tag(&name));
         let seen = observed.seen(&self.origins);
-        self.commit_answering(now, Action::Take { key: Raw(key), element: name, seen }, answers);
-        self.settle_empty(key, now);
+        self.commit_with_reply(now, Action::Pop { key: Raw(key), element: name, observed: seen }, reply_to);
+        self.clear_expiry_if_empty(key, now);
     }
 
     /// Removes stored elements with the same operations as [`take`](Self::take), at a fraction of its cost: the list is
     /// modified once, and neither watchers nor home nodes are notified of individual elements.
-    pub(crate) fn take_all(&mut self, key: &[u8], names: &[ElementKey], now: WallMs) {
-        self.tell_expired(now);
+    pub(crate) fn remove_elements_in_bulk(&mut self, key: &[u8], names: &[ElementKey], now: WallMs) {
+        self.notify_expired(now);
         let me = self.origin();
-        let mut seen = Seen::default();
+        let mut observed = ObservedEntries::default();
         for name in names {
-            seen.dots.clear();
-            seen.dots.extend((name.origin != me).then_some((name.origin, name.seq)));
-            let action = Action::Take { key: Raw(key), element: *name, seen };
-            let op = Op { stamp: self.clock.tick(now), answers: None, action };
-            let seq = self.number(|bytes| codec::append(&op, bytes));
-            if !self.depends_on_nothing_missing(&op) {
-                self.repeat_later(self.me, seq, &op);
+            observed.dots.clear();
+            observed.dots.extend((name.origin != me).then_some((name.origin, name.seq)));
+            let action = Action::Pop { key: Raw(key), element: *name, observed };
+            let op = Op { stamp: self.clock.tick(now), result: None, action };
+            let seq = self.append_op(|bytes| codec::append(&op, bytes));
+            if !self.has_dependencies_applied(&op) {
+                self.defer_erasure(self.me, seq, &op);
             }
             // Keeps the allocation for the next operation.
-            seen = if let Action::Take { seen, .. } = op.action { seen } else { Seen::default() };
+            observed = if let Action::Pop { observed, .. } = op.action { observed } else { ObservedEntries::default() };
         }
         self.keyspace.watches.skip(key, names.len());
-        self.keyspace.change(key, &self.origins, |entry, ledger, _| {
-            if let Some(list) = entry.list_mut() {
+        self.keyspace.update(key, &self.origins, |key_state, ledger, _| {
+            if let Some(list) = key_state.list_mut() {
                 for name in names {
                     list.remove(key, name, ledger);
                 }
             }
         });
-        self.tell_watchers(None, now);
-        self.settle_empty(key, now);
+        self.notify_watchers(None, now);
+        self.clear_expiry_if_empty(key, now);
     }
 
     /// The elements of a list with their identifiers, starting at the head.

@@ -2,10 +2,10 @@
 
 use headcount_cluster::WallMs;
 
-use super::{Currency, Replica};
+use super::{Freshness, Replica};
 use crate::error::{Error, Result, TryAgain};
 use crate::reply::Type;
-use crate::store::entry::Entry;
+use crate::store::key_state::KeyState;
 
 impl Replica {
     pub(crate) fn check_open(&self) -> Result<()> {
@@ -18,7 +18,7 @@ impl Replica {
     }
 
     /// Checks the key of a command that may add data.
-    pub(super) fn check_room(&self, key: &[u8]) -> Result<()> {
+    pub(super) fn check_key_and_memory(&self, key: &[u8]) -> Result<()> {
         self.check_key(key)?;
         // Exempt leases: without them all hosted actors would pause, and none could stop and free its snapshot.
         if key.starts_with(b"headcount:lease") {
@@ -29,57 +29,57 @@ impl Replica {
     }
 
     /// The key's entries and type, if the key is visible.
-    pub(crate) fn live(&self, key: &[u8], now: WallMs) -> Option<(&Entry, Type)> {
-        self.if_live(self.keyspace.keys.get(key)?, now)
+    pub(crate) fn lookup(&self, key: &[u8], now: WallMs) -> Option<(&KeyState, Type)> {
+        self.filter_live(self.keyspace.keys.get(key)?, now)
     }
 
-    pub(super) fn if_live<'a>(&self, entry: &'a Entry, now: WallMs) -> Option<(&'a Entry, Type)> {
-        if self.is_expired(entry, now) {
+    pub(super) fn filter_live<'a>(&self, key_state: &'a KeyState, now: WallMs) -> Option<(&'a KeyState, Type)> {
+        if self.is_expired(key_state, now) {
             return None;
         }
-        Some((entry, entry.shape(&self.origins)?))
+        Some((key_state, key_state.visible_type(&self.origins)?))
     }
 
     /// The key's entries if they have the `needed` type, or `None` if the key does not exist.
     ///
     /// # Errors
     /// [`Error::WrongType`].
-    pub(crate) fn typed(&self, key: &[u8], needed: Type, now: WallMs) -> Result<Option<&Entry>> {
-        Self::if_typed(self.live(key, now), key, needed)
+    pub(crate) fn lookup_typed(&self, key: &[u8], needed: Type, now: WallMs) -> Result<Option<&KeyState>> {
+        Self::check_type(self.lookup(key, now), key, needed)
     }
 
-    /// Like [`typed`](Self::typed), for a key that was [purged](Self::bury) if necessary and is about to be modified.
-    pub(super) fn aimed(&self, key: &[u8], needed: Type, now: WallMs) -> Result<Option<&Entry>> {
-        let live = self.keyspace.keys.aimed(key).and_then(|entry| self.if_live(entry, now));
-        Self::if_typed(live, key, needed)
+    /// Like [`lookup_typed`](Self::lookup_typed), for a key that was [purged](Self::purge_expired) if necessary and is about to be modified.
+    pub(super) fn lookup_for_write(&self, key: &[u8], needed: Type, now: WallMs) -> Result<Option<&KeyState>> {
+        let live = self.keyspace.keys.get_hinted(key).and_then(|key_state| self.filter_live(key_state, now));
+        Self::check_type(live, key, needed)
     }
 
-    fn if_typed<'a>(live: Option<(&'a Entry, Type)>, key: &[u8], needed: Type) -> Result<Option<&'a Entry>> {
+    fn check_type<'a>(live: Option<(&'a KeyState, Type)>, key: &[u8], needed: Type) -> Result<Option<&'a KeyState>> {
         match live {
             None => Ok(None),
-            Some((entry, found)) if found == needed => Ok(Some(entry)),
+            Some((key_state, found)) if found == needed => Ok(Some(key_state)),
             Some((_, found)) => Err(Error::WrongType { key: bytes::Bytes::copy_from_slice(key), found, needed }),
         }
     }
 
-    pub(crate) fn is_expired(&self, entry: &Entry, now: WallMs) -> bool {
-        self.needs_time() && entry.deadline(&self.origins).is_some_and(|deadline| deadline.at <= now)
+    pub(crate) fn is_expired(&self, key_state: &KeyState, now: WallMs) -> bool {
+        self.needs_time() && key_state.deadline(&self.origins).is_some_and(|deadline| deadline.at <= now)
     }
 
     /// Purges an expired key, or a deadline left without data by concurrent removals, before a write, so that the new
     /// data does not expire with the old. Also prepares the key's lookup for that write.
-    pub(super) fn bury(&mut self, key: &[u8], now: WallMs) -> Result<()> {
+    pub(super) fn purge_expired(&mut self, key: &[u8], now: WallMs) -> Result<()> {
         if self.needs_time() || !self.keyspace.orphans.is_empty() {
-            let is_past = |entry: &Entry| self.is_expired(entry, now) || entry.is_orphan();
-            if self.keyspace.keys.get(key).is_some_and(is_past) {
+            let is_stale = |key_state: &KeyState| self.is_expired(key_state, now) || key_state.is_orphan();
+            if self.keyspace.keys.get(key).is_some_and(is_stale) {
                 // The cluster may have extended the key's deadline, and purging would then delete a live key.
-                if self.currency == Currency::Restored {
+                if self.freshness == Freshness::Restored {
                     return Err(Error::TryAgain(TryAgain::NotReady));
                 }
                 self.remove_observed(key, now);
             }
         }
-        self.keyspace.keys.aim(key);
+        self.keyspace.keys.lookup_for_write(key);
         Ok(())
     }
 }

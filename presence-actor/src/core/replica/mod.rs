@@ -8,22 +8,22 @@
 //! `State` takes that under the same lock. It notifies watchers itself, because they see each operation of a command
 //! separately.
 
-mod again;
+mod atomic;
 mod counters;
 mod digests;
-mod editing;
-mod exchange;
+mod edit;
 pub(super) mod fence;
 mod folding;
 mod hashes;
 pub(crate) mod inspect;
-mod keepers;
 mod keys;
 mod lists;
 mod lookup;
 pub(super) mod merge;
 mod observe;
+mod overwrite;
 mod owners;
+mod persistent_nodes;
 mod sessions;
 mod sets;
 mod strings;
@@ -36,23 +36,23 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use headcount_cluster::{HlcClock, Member, NodeId, Origin, WallMs};
 
-pub use self::keepers::KEEPERS_KEY;
+pub use self::persistent_nodes::PERSISTENT_NODES_KEY;
 use self::write::EarlyErasure;
-pub(super) use self::write::{ForCall, HomedWrite};
-use crate::busiest::Busiest;
+pub(super) use self::write::{AtomicWrite, CallContext};
 use crate::dot::{OriginIx, Owner};
-use crate::journal::{Journal, Record};
-use crate::life::Life;
+use crate::hot_names::HotNames;
+use crate::journal::{Journal, JournalRecord};
 use crate::limits::Limits;
 use crate::origin::Origins;
-use crate::store::entry::Entry;
 use crate::store::index_memory::IndexMemory;
+use crate::store::key_state::KeyState;
 use crate::store::keyspace::Keyspace;
+use crate::uptime::UptimeClock;
 use crate::wire::WireVector;
 
 /// How far a replica may be behind data files and peers that it has not merged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Currency {
+pub(super) enum Freshness {
     /// The replica was restored from a file of unknown age, and the node is not ready yet.
     Restored,
     /// The node is joining, or lacks a persistent node's data.
@@ -70,74 +70,74 @@ pub struct Replica {
     pub(super) others: BTreeMap<Origin, NodeId>,
     pub(super) limits: Limits,
     pub(super) clock: HlcClock,
-    pub(super) life: Life,
+    pub(super) uptime: UptimeClock,
     pub(super) origins: Origins,
     pub(super) keyspace: Keyspace,
     /// Local operations that erased entries that the version vector does not cover yet.
     pub(super) early_erasures: Vec<EarlyErasure>,
     /// Gone origins whose ephemeral entries are still being dropped.
-    pub(super) doomed: VecDeque<OriginIx>,
+    pub(super) pending_purge: VecDeque<OriginIx>,
     pub(super) closed: bool,
     /// Counts only local writes, so that the numbers of several nodes can be summed.
-    pub(super) busiest_keys: Busiest,
+    pub(super) hot_keys: HotNames,
     pub(super) local_ops: u64,
     pub(super) changes_missed: u64,
     /// Output for replication: whether this node's log has grown.
     pub(super) has_logged: bool,
     /// Output for atomic commands. A command writes at most one such operation.
-    pub(super) homed_write: Option<HomedWrite>,
+    pub(super) atomic_write: Option<AtomicWrite>,
     /// What home nodes have written for this node since its last [`fence`].
     pub(super) unfenced: WireVector,
     /// Output for the data file, if this node has one.
     pub(super) journal: Option<Journal>,
-    pub(super) currency: Currency,
+    pub(super) freshness: Freshness,
     last_session: u32,
 }
 
 impl Replica {
     pub(super) fn new(origin: Origin, node: Option<NodeId>, limits: Limits, now: WallMs, seed: u64) -> Self {
         let mut origins = Origins::default();
-        let life = Life::new(now, limits.gossip_interval);
+        let uptime = UptimeClock::new(now, limits.gossip_interval);
         Self {
-            me: origins.intern_own(origin, life.age()),
+            me: origins.intern_own(origin, uptime.uptime()),
             node,
             others: BTreeMap::new(),
             clock: HlcClock::new(limits.max_clock_skew.as_millis() as u64),
             limits,
-            life,
+            uptime,
             origins,
             keyspace: Keyspace::new(seed),
             early_erasures: Vec::new(),
-            doomed: VecDeque::new(),
+            pending_purge: VecDeque::new(),
             closed: false,
-            busiest_keys: Busiest::default(),
+            hot_keys: HotNames::default(),
             local_ops: 0,
             changes_missed: 0,
             has_logged: false,
-            homed_write: None,
+            atomic_write: None,
             unfenced: WireVector::new(),
             journal: None,
-            currency: Currency::Current,
+            freshness: Freshness::Current,
             last_session: 0,
         }
     }
 
     /// The index of an origin. A new origin starts out hidden.
     pub(super) fn intern(&mut self, origin: Origin) -> OriginIx {
-        self.origins.intern(origin, self.life.age())
+        self.origins.intern(origin, self.uptime.uptime())
     }
 
     /// Registers another replica, which may request this one's log and send snapshots.
-    pub(super) fn meet(&mut self, other: &Member) -> OriginIx {
+    pub(super) fn add_peer(&mut self, other: &Member) -> OriginIx {
         if self.others.insert(other.origin(), other.node.clone()).is_none() {
-            self.record(&Record::Met(other.origin()));
+            self.record(&JournalRecord::Peer(other.origin()));
         }
-        self.keyspace.keep_spent = true;
-        self.keyspace.spent.set_own(self.me);
+        self.keyspace.keep_tombstones = true;
+        self.keyspace.tombstones.set_own(self.me);
         self.intern(other.origin())
     }
 
-    pub(super) fn record(&mut self, record: &Record<'_>) {
+    pub(super) fn record(&mut self, record: &JournalRecord<'_>) {
         if let Some(journal) = &mut self.journal {
             journal.add(record);
         }
@@ -185,7 +185,7 @@ impl Replica {
 
     /// Counts possible changes to entries. While it is unchanged, so is [`digest`](Self::digest).
     pub fn changes(&self) -> u64 {
-        self.keyspace.changes
+        self.keyspace.change_count
     }
 
     /// The version vector: the last applied sequence number of each origin.
@@ -203,7 +203,7 @@ impl Replica {
 
     /// The origins of all stored entries, including hidden ones. Scans the whole replica.
     pub fn authors(&self) -> BTreeSet<Origin> {
-        let tags = self.keyspace.keys.values().flat_map(Entry::tags);
+        let tags = self.keyspace.keys.values().flat_map(KeyState::tags);
         let authors: BTreeSet<OriginIx> = tags.map(|tag| tag.origin).collect();
         authors.into_iter().map(|ix| self.origins.name(ix)).collect()
     }
@@ -225,7 +225,7 @@ impl Replica {
     }
 
     /// The sequence number of this node's last operation.
-    pub fn written(&self) -> u64 {
+    pub fn last_seq(&self) -> u64 {
         self.origins.get(self.me).applied
     }
 }

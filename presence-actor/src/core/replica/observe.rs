@@ -4,20 +4,20 @@ use headcount_cluster::knobs::Knob;
 use headcount_cluster::{Origin, WallMs};
 use smallvec::SmallVec;
 
-use super::{ForCall, Replica};
-use crate::answers::Answer;
+use super::{CallContext, Replica};
+use crate::atomic::AtomicReply;
 use crate::blob::Blob;
 use crate::dot::{OriginIx, Owner, Tag};
-use crate::limits::{MAX_SEEN_BYTES, MAX_SEEN_COUNTS};
-use crate::op::{Action, Seen, SeenCount};
-use crate::raw::{Raw, Several};
-use crate::store::authors::{Authors, Standing};
-use crate::store::entry::Entry;
+use crate::limits::{MAX_OBSERVED_BYTES, MAX_OBSERVED_COUNTS};
+use crate::op::{Action, ObservedContribution, ObservedEntries};
+use crate::raw::{Raw, RawList};
+use crate::store::authors::{Authors, OriginStatus};
+use crate::store::key_state::KeyState;
 use crate::store::register::{Content, Register};
 
 /// An observed contribution, before it is borrowed by an operation.
 #[derive(Debug)]
-struct Counted {
+struct ObservedCount {
     field: Option<Blob>,
     origin: Origin,
     owner: Owner,
@@ -31,22 +31,22 @@ struct Counted {
 pub(super) struct Observed {
     me: OriginIx,
     dots: SmallVec<[(OriginIx, u64); 1]>,
-    counts: Vec<Counted>,
+    counts: Vec<ObservedCount>,
     /// The total length of the field names in `counts`.
     field_bytes: usize,
 }
 
 impl Observed {
-    pub(super) fn nothing(me: OriginIx) -> Self {
+    pub(super) fn new(me: OriginIx) -> Self {
         Self { me, dots: SmallVec::new(), counts: Vec::new(), field_bytes: 0 }
     }
 
-    pub(super) fn note(&mut self, tag: &Tag) {
-        self.note_all(tag.origin, tag.seq);
+    pub(super) fn add(&mut self, tag: &Tag) {
+        self.add_through(tag.origin, tag.seq);
     }
 
     /// Observes all of an origin's entries up to `seq`.
-    fn note_all(&mut self, origin: OriginIx, seq: u64) {
+    fn add_through(&mut self, origin: OriginIx, seq: u64) {
         if origin == self.me {
             return;
         }
@@ -56,19 +56,19 @@ impl Observed {
         }
     }
 
-    pub(super) fn note_register(&mut self, field: Option<&[u8]>, register: &Register, authors: &Authors) {
-        for row in register.rows.iter() {
-            self.note(&row.tag);
-            if let Content::Count(count) = row.content()
-                && row.tag.origin != self.me
+    pub(super) fn add_register(&mut self, field: Option<&[u8]>, register: &Register, authors: &Authors) {
+        for entry in register.entries.iter() {
+            self.add(&entry.tag);
+            if let Content::Count(count) = entry.content()
+                && entry.tag.origin != self.me
             {
                 self.field_bytes += field.map_or(0, <[u8]>::len);
-                self.counts.push(Counted {
+                self.counts.push(ObservedCount {
                     field: field.map(Blob::from),
-                    origin: authors.name(row.tag.origin),
-                    owner: row.tag.owner,
+                    origin: authors.name(entry.tag.origin),
+                    owner: entry.tag.owner,
                     epoch: count.epoch,
-                    seq: row.tag.seq,
+                    seq: entry.tag.seq,
                     total: count.total,
                 });
             }
@@ -76,32 +76,32 @@ impl Observed {
     }
 
     /// Whether the observations have reached the size limit for one operation.
-    pub(super) fn is_heavy(&self) -> bool {
-        self.counts.len() >= Knob::SeenCounts.cap(MAX_SEEN_COUNTS) || self.field_bytes >= MAX_SEEN_BYTES
+    pub(super) fn is_full(&self) -> bool {
+        self.counts.len() >= Knob::SeenCounts.cap(MAX_OBSERVED_COUNTS) || self.field_bytes >= MAX_OBSERVED_BYTES
     }
 
-    pub(super) fn note_entry(&mut self, entry: &Entry, authors: &Authors) {
-        self.note_register(None, entry.string(), authors);
-        if matches!(entry, Entry::String(_)) {
+    pub(super) fn add_key(&mut self, key_state: &KeyState, authors: &Authors) {
+        self.add_register(None, key_state.string(), authors);
+        if matches!(key_state, KeyState::String(_)) {
             return;
         }
-        for (field, register) in entry.hash().into_iter().flat_map(|hash| hash.rows.iter()) {
-            self.note_register(Some(field), register, authors);
+        for (field, register) in key_state.hash().into_iter().flat_map(|hash| hash.registers.iter()) {
+            self.add_register(Some(field), register, authors);
         }
-        for tag in entry.set().into_iter().flat_map(|set| set.rows.values()).flat_map(|tags| tags.iter()) {
-            self.note(tag);
+        for tag in key_state.set().into_iter().flat_map(|set| set.entries.values()).flat_map(|tags| tags.iter()) {
+            self.add(tag);
         }
-        for (key, element) in entry.list().into_iter().flat_map(|list| &list.elements) {
-            self.note(&element.tag(key));
+        for (key, element) in key_state.list().into_iter().flat_map(|list| &list.elements) {
+            self.add(&element.tag(key));
         }
-        for row in entry.expiry() {
-            self.note(&row.tag);
+        for entry in key_state.expiry() {
+            self.add(&entry.tag);
         }
     }
 
     /// The observations in the form that an operation carries.
-    pub(super) fn seen(&self, authors: &Authors) -> Seen<'_> {
-        let counts = self.counts.iter().map(|count| SeenCount {
+    pub(super) fn seen(&self, authors: &Authors) -> ObservedEntries<'_> {
+        let counts = self.counts.iter().map(|count| ObservedContribution {
             field: count.field.as_deref().map(Raw),
             origin: count.origin,
             owner: count.owner,
@@ -109,7 +109,10 @@ impl Observed {
             seq: count.seq,
             total: count.total,
         });
-        Seen { dots: self.dots.iter().map(|(ix, seq)| (authors.name(*ix), *seq)).collect(), counts: counts.collect() }
+        ObservedEntries {
+            dots: self.dots.iter().map(|(ix, seq)| (authors.name(*ix), *seq)).collect(),
+            counts: counts.collect(),
+        }
     }
 }
 
@@ -119,10 +122,10 @@ impl Replica {
     /// Contributions are listed individually. If a hash has very many, those fields are removed first, so that no
     /// operation exceeds the frame size.
     pub(super) fn observe_key(&mut self, key: &[u8], now: WallMs) -> Observed {
-        let mut observed = Observed::nothing(self.me);
-        let Some(entry) = self.keyspace.keys.aim(key) else { return observed };
-        observed.note_entry(entry, &self.origins);
-        if !observed.is_heavy() {
+        let mut observed = Observed::new(self.me);
+        let Some(key_state) = self.keyspace.keys.lookup_for_write(key) else { return observed };
+        observed.add_key(key_state, &self.origins);
+        if !observed.is_full() {
             return observed;
         }
         let mut fields: Vec<Blob> = observed.counts.into_iter().filter_map(|count| count.field).collect();
@@ -130,22 +133,22 @@ impl Replica {
         let names: Vec<&[u8]> = fields.iter().map(|field| &**field).collect();
         self.in_bulk(key, names.len(), now, |replica| replica.remove_fields(key, &names, now));
         // What remains are values, which need no list, and contributions to a string, of which each origin has one.
-        let mut observed = Observed::nothing(self.me);
-        if let Some(entry) = self.keyspace.keys.get(key) {
-            observed.note_entry(entry, &self.origins);
+        let mut observed = Observed::new(self.me);
+        if let Some(key_state) = self.keyspace.keys.get(key) {
+            observed.add_key(key_state, &self.origins);
         }
         observed
     }
 
     /// Removes the observed entries of a key, including its expiry.
     pub(crate) fn remove_observed(&mut self, key: &[u8], now: WallMs) {
-        self.remove_answering(key, None, now);
+        self.remove_with_reply(key, None, now);
     }
 
-    pub(super) fn remove_answering(&mut self, key: &[u8], answers: Option<(ForCall, &Answer)>, now: WallMs) {
+    pub(super) fn remove_with_reply(&mut self, key: &[u8], reply_to: Option<(CallContext, &AtomicReply)>, now: WallMs) {
         let observed = self.observe_key(key, now);
         let seen = observed.seen(&self.origins);
-        self.commit_answering(now, Action::Del { key: Raw(key), seen }, answers);
+        self.commit_with_reply(now, Action::Del { key: Raw(key), observed: seen }, reply_to);
     }
 
     /// Removes the deadlines of a key whose data is gone. The operation that removed the data is not recorded, so this
@@ -153,38 +156,38 @@ impl Replica {
     /// keeps its deadlines until the data is removed.
     pub(crate) fn remove_orphan(&mut self, key: &[u8], now: WallMs) {
         let mut observed = self.observe_key(key, now);
-        let is_held = |(ix, _): &(OriginIx, _)| self.origins.standing(*ix) != Standing::Gone;
+        let is_held = |(ix, _): &(OriginIx, _)| self.origins.status(*ix) != OriginStatus::Gone;
         for (ix, state) in self.origins.written().filter(is_held) {
-            observed.note_all(ix, state.applied);
+            observed.add_through(ix, state.applied);
         }
         let seen = observed.seen(&self.origins);
-        self.commit(now, Action::Del { key: Raw(key), seen });
+        self.commit(now, Action::Del { key: Raw(key), observed: seen });
     }
 
     /// Removes the observed entries of fields, in as many operations as are needed for each to fit into a frame.
     pub(super) fn remove_fields(&mut self, key: &[u8], fields: &[&[u8]], now: WallMs) {
         let mut rest = fields;
         while !rest.is_empty() {
-            let mut observed = Observed::nothing(self.me);
-            let hash = self.keyspace.keys.get(key).and_then(|entry| entry.hash());
+            let mut observed = Observed::new(self.me);
+            let hash = self.keyspace.keys.get(key).and_then(|key_state| key_state.hash());
             let mut taken = 0;
-            while taken < rest.len() && !observed.is_heavy() {
-                if let Some(register) = hash.and_then(|hash| hash.rows.get(rest[taken])) {
-                    observed.note_register(Some(rest[taken]), register, &self.origins);
+            while taken < rest.len() && !observed.is_full() {
+                if let Some(register) = hash.and_then(|hash| hash.registers.get(rest[taken])) {
+                    observed.add_register(Some(rest[taken]), register, &self.origins);
                 }
                 taken += 1;
             }
             let (now_removed, later) = rest.split_at(taken);
             let seen = observed.seen(&self.origins);
-            let fields = Several(now_removed.iter().map(|field| Raw(field)).collect());
-            self.commit(now, Action::Hdel { key: Raw(key), fields, seen });
+            let fields = RawList(now_removed.iter().map(|field| Raw(field)).collect());
+            self.commit(now, Action::Hdel { key: Raw(key), fields, observed: seen });
             rest = later;
         }
     }
 
     /// Removes the expiry of a key that has just lost its last entry, because a key without data has no deadline.
-    pub(super) fn settle_empty(&mut self, key: &[u8], now: WallMs) {
-        if self.keyspace.keys.get(key).is_some_and(Entry::is_orphan) {
+    pub(super) fn clear_expiry_if_empty(&mut self, key: &[u8], now: WallMs) {
+        if self.keyspace.keys.get(key).is_some_and(KeyState::is_orphan) {
             self.remove_observed(key, now);
         }
     }

@@ -10,44 +10,44 @@ use super::Replica;
 use crate::dot::{OriginIx, Owner};
 use crate::error::{Error, Result};
 use crate::presences::Presences;
-use crate::presences::rows::{KEY_PREFIX, field_of, parse_field};
-use crate::presences::{Copied, PresenceRef, Present};
+use crate::presences::keys::{KEY_PREFIX, parse_field, session_field};
+use crate::presences::{PresenceRef, Present, TopicCopy};
 use crate::reply::Type;
-use crate::store::register::{Register, View};
+use crate::store::register::{Register, VisibleValue};
 
 impl Replica {
     /// Writes the entry of a new session. Returns its reference and its field.
     pub(crate) fn track(
         &mut self,
         owner: Owner,
-        row_key: &[u8],
+        topic_key: &[u8],
         key: &[u8],
         meta: &[u8],
         now: WallMs,
     ) -> Result<(PresenceRef, Bytes)> {
         let (bytes, limit) =
-            (row_key.len() - KEY_PREFIX.len(), self.limits.max_key_bytes.saturating_sub(KEY_PREFIX.len()));
+            (topic_key.len() - KEY_PREFIX.len(), self.limits.max_key_bytes.saturating_sub(KEY_PREFIX.len()));
         if bytes > limit {
             return Err(Error::TooLarge { what: "topic", bytes, limit, name: "max_key_bytes" });
         }
         // The write consumes this sequence number, so the reference is unique.
-        let reference = PresenceRef::new(self.origin(), self.written() + 1);
-        let field = field_of(reference, key);
-        self.hset(owner, row_key, &[&field, meta], now)?;
+        let reference = PresenceRef::new(self.origin(), self.last_seq() + 1);
+        let field = session_field(reference, key);
+        self.hset(owner, topic_key, &[&field, meta], now)?;
         Ok((reference, field))
     }
 
     /// The cache for a topic's list of sessions, which readers share until the list changes.
-    pub(crate) fn kept_present(&self, row_key: &[u8], now: WallMs) -> Result<Arc<OnceLock<Arc<Presences>>>> {
-        Ok(self.fields(row_key, now)?.map(|hash| hash.kept(&self.origins)).unwrap_or_default())
+    pub(crate) fn presence_cache(&self, topic_key: &[u8], now: WallMs) -> Result<Arc<OnceLock<Arc<Presences>>>> {
+        Ok(self.fields(topic_key, now)?.map(|hash| hash.cache(&self.origins)).unwrap_or_default())
     }
 
     /// Copies the entries of all present sessions, so that the remaining work needs no lock.
-    pub(crate) fn copy_present(&self, row_key: &[u8], now: WallMs) -> Result<Copied> {
-        let Some(hash) = self.fields(row_key, now)? else { return Ok(Copied::default()) };
-        let mut copied = Copied::with_room(hash.rows.len());
-        for (field, register) in hash.rows.iter() {
-            if let Some((author, meta)) = self.seen(register) {
+    pub(crate) fn copy_presences(&self, topic_key: &[u8], now: WallMs) -> Result<TopicCopy> {
+        let Some(hash) = self.fields(topic_key, now)? else { return Ok(TopicCopy::default()) };
+        let mut copied = TopicCopy::with_capacity(hash.registers.len());
+        for (field, register) in hash.registers.iter() {
+            if let Some((author, meta)) = self.visible_meta(register) {
                 copied.add(field, &meta.as_bytes(), author, || self.node_of(author));
             }
         }
@@ -55,27 +55,28 @@ impl Replica {
     }
 
     /// All sessions with their keys, by field.
-    pub(crate) fn present(&self, row_key: &[u8], now: WallMs) -> Result<BTreeMap<Bytes, (Bytes, Present)>> {
-        let rows = self.fields(row_key, now)?.into_iter().flat_map(|hash| hash.rows.iter());
-        let present = rows.filter_map(|(field, row)| Some((field.to_bytes(), self.read_present(field, row)?)));
+    pub(crate) fn presences(&self, topic_key: &[u8], now: WallMs) -> Result<BTreeMap<Bytes, (Bytes, Present)>> {
+        let entries = self.fields(topic_key, now)?.into_iter().flat_map(|hash| hash.registers.iter());
+        let present =
+            entries.filter_map(|(field, register)| Some((field.to_bytes(), self.read_presence(field, register)?)));
         Ok(present.collect())
     }
 
     /// The session of a field and its key, when it is present.
-    pub(crate) fn present_in(&self, row_key: &[u8], field: &[u8], now: WallMs) -> Option<(Bytes, Present)> {
-        let entry = self.typed(row_key, Type::Hash, now).ok()??;
-        self.read_present(field, entry.hash()?.rows.get(field)?)
+    pub(crate) fn presence_at(&self, topic_key: &[u8], field: &[u8], now: WallMs) -> Option<(Bytes, Present)> {
+        let key_state = self.lookup_typed(topic_key, Type::Hash, now).ok()??;
+        self.read_presence(field, key_state.hash()?.registers.get(field)?)
     }
 
-    fn read_present(&self, field: &[u8], register: &Register) -> Option<(Bytes, Present)> {
+    fn read_presence(&self, field: &[u8], register: &Register) -> Option<(Bytes, Present)> {
         let (reference, key) = parse_field(field)?;
-        let (author, meta) = self.seen(register)?;
+        let (author, meta) = self.visible_meta(register)?;
         Some((Bytes::copy_from_slice(key), Present { reference, node: self.node_of(author), meta: meta.to_bytes() }))
     }
 
     /// The author and visible metadata of a session's entry.
-    fn seen<'a>(&'a self, register: &'a Register) -> Option<(OriginIx, View<'a>)> {
-        let (tag, ..) = register.winner(&self.origins, |tag| self.origins.sees(tag))?;
+    fn visible_meta<'a>(&'a self, register: &'a Register) -> Option<(OriginIx, VisibleValue<'a>)> {
+        let (tag, ..) = register.winner(&self.origins, |tag| self.origins.is_visible(tag))?;
         Some((tag.origin, register.view(&self.origins)?))
     }
 

@@ -6,31 +6,31 @@ use bytes::Bytes;
 use headcount_cluster::WallMs;
 
 use super::observe::Observed;
-use super::write::in_operations;
-use super::{ForCall, Replica};
-use crate::answers::Answer;
+use super::write::split_into_ops;
+use super::{CallContext, Replica};
+use crate::atomic::AtomicReply;
 use crate::blob::Blob;
 use crate::dot::Owner;
 use crate::error::Result;
 use crate::op::Action;
-use crate::raw::{Raw, Several};
+use crate::raw::{Raw, RawList};
 use crate::reply::Type;
-use crate::store::entry::Entry;
+use crate::store::key_state::KeyState;
 use crate::store::members::Members;
 use crate::values::Values;
 
 impl Replica {
     pub(super) fn members(&self, key: &[u8], now: WallMs) -> Result<Option<&Members>> {
         self.check_open()?;
-        Ok(self.typed(key, Type::Set, now)?.and_then(|entry| entry.set()))
+        Ok(self.lookup_typed(key, Type::Set, now)?.and_then(|key_state| key_state.set()))
     }
 
     /// `SADD key member..`
     pub fn sadd(&mut self, owner: Owner, key: &[u8], members: &[&[u8]], now: WallMs) -> Result<usize> {
-        self.check_room(key)?;
+        self.check_key_and_memory(key)?;
         self.limits.check_values("sadd", members)?;
         if let [member] = members
-            && self.sadd_again(owner, key, member, now)
+            && self.try_overwrite_member(owner, key, member, now)
         {
             return Ok(0);
         }
@@ -38,31 +38,32 @@ impl Replica {
     }
 
     pub(crate) fn write_members(&mut self, owner: Owner, key: &[u8], members: &[&[u8]], now: WallMs) -> Result<usize> {
-        self.bury(key, now)?;
-        let is_set = self.aimed(key, Type::Set, now)?.is_some();
-        let mut set = self.keyspace.keys.get_mut(key).filter(|_| is_set).and_then(Entry::set_mut);
-        let mut is_new = |member: &[u8]| !set.as_deref_mut().is_some_and(|set| set.aim(member, &self.origins));
+        self.purge_expired(key, now)?;
+        let is_set = self.lookup_for_write(key, Type::Set, now)?.is_some();
+        let mut set = self.keyspace.keys.get_mut(key).filter(|_| is_set).and_then(KeyState::set_mut);
+        let mut is_new =
+            |member: &[u8]| !set.as_deref_mut().is_some_and(|set| set.contains_for_write(member, &self.origins));
         let added = match members {
             [one] => usize::from(is_new(one)),
             several => several.iter().filter(|member| is_new(member)).collect::<BTreeSet<_>>().len(),
         };
         self.fold_members(key, members, now);
         // An existing member is written again, because the addition must win over a concurrent removal.
-        let members = Several(members.iter().map(|member| Raw(member)).collect());
+        let members = RawList(members.iter().map(|member| Raw(member)).collect());
         self.commit(now, Action::Sadd { key: Raw(key), members, owner });
         Ok(added)
     }
 
     /// Replaces a key with a set of any size, as `SUNIONSTORE` does.
     pub fn store_set(&mut self, key: &[u8], members: &[&[u8]], now: WallMs) -> Result<()> {
-        self.check_room(key)?;
+        self.check_key_and_memory(key)?;
         self.del(&[key], now)?;
         if !members.is_empty() {
-            self.bury(key, now)?;
+            self.purge_expired(key, now)?;
         }
         self.in_bulk(key, members.len(), now, |replica| {
-            for run in in_operations(members) {
-                let members = Several(run.iter().map(|member| Raw(member)).collect());
+            for batch in split_into_ops(members) {
+                let members = RawList(batch.iter().map(|member| Raw(member)).collect());
                 replica.commit(now, Action::Sadd { key: Raw(key), members, owner: Owner::SHARED });
             }
         });
@@ -79,21 +80,21 @@ impl Replica {
         &mut self,
         key: &[u8],
         members: &[&[u8]],
-        answers: Option<(ForCall, &Answer)>,
+        reply_to: Option<(CallContext, &AtomicReply)>,
         now: WallMs,
     ) -> Result<usize> {
         let Some(set) = self.members(key, now)? else { return Ok(0) };
-        let mut observed = Observed::nothing(self.me);
+        let mut observed = Observed::new(self.me);
         let mut removed: BTreeSet<&[u8]> = BTreeSet::new();
         for member in members.iter().filter(|member| set.contains(member, &self.origins)) {
             removed.insert(member);
-            set.rows.get(member).into_iter().flat_map(|tags| tags.iter()).for_each(|tag| observed.note(tag));
+            set.entries.get(member).into_iter().flat_map(|tags| tags.iter()).for_each(|tag| observed.add(tag));
         }
         if !removed.is_empty() {
             let seen = observed.seen(&self.origins);
-            let members = Several(removed.iter().map(|member| Raw(member)).collect());
-            self.commit_answering(now, Action::Srem { key: Raw(key), members, seen }, answers);
-            self.settle_empty(key, now);
+            let members = RawList(removed.iter().map(|member| Raw(member)).collect());
+            self.commit_with_reply(now, Action::Srem { key: Raw(key), members, observed: seen }, reply_to);
+            self.clear_expiry_if_empty(key, now);
         }
         Ok(removed.len())
     }
@@ -122,7 +123,7 @@ impl Replica {
             sets.push(self.members(key, now)?);
         }
         let Some(mut sets) = sets.into_iter().collect::<Option<Vec<&Members>>>() else { return Ok(Vec::new()) };
-        sets.sort_by_key(|set| set.rows.len());
+        sets.sort_by_key(|set| set.entries.len());
         let Some((smallest, others)) = sets.split_first() else { return Ok(Vec::new()) };
         let in_all = |member: &&Blob| others.iter().all(|set| set.contains(member, &self.origins));
         Ok(smallest.iter(&self.origins).filter(in_all).map(Blob::to_bytes).collect())

@@ -5,15 +5,15 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use headcount_cluster::WallMs;
 
-use super::{ForCall, Replica};
-use crate::answers::{Answer, Lifetime};
-use crate::checks::{life, moment};
+use super::{CallContext, Replica};
+use crate::atomic::{AtomicReply, SetExpiry};
+use crate::checks::{deadline_at, positive_deadline};
 use crate::dot::Owner;
 use crate::error::Result;
 use crate::op::Action;
 use crate::raw::Raw;
 use crate::reply::Type;
-use crate::store::register::View;
+use crate::store::register::VisibleValue;
 
 impl Replica {
     /// `SET key value [EX seconds]`.
@@ -24,9 +24,9 @@ impl Replica {
     }
 
     /// `SET key value [PX ms | PXAT ms | KEEPTTL]`.
-    pub fn set_for(&mut self, key: &[u8], value: &[u8], lifetime: Lifetime, now: WallMs) -> Result<()> {
+    pub fn set_with_expiry(&mut self, key: &[u8], value: &[u8], expiry: SetExpiry, now: WallMs) -> Result<()> {
         self.check_set("set", key, value, None, now)?;
-        self.replace_value(Owner::SHARED, key, value, self.deadline_of(key, lifetime, now)?, now);
+        self.replace_value(Owner::SHARED, key, value, self.deadline_of(key, expiry, now)?, now);
         Ok(())
     }
 
@@ -41,18 +41,18 @@ impl Replica {
 
     #[inline]
     fn replace_value(&mut self, owner: Owner, key: &[u8], value: &[u8], deadline: Option<WallMs>, now: WallMs) {
-        if deadline.is_some() || !self.set_again(owner, key, value, now) {
+        if deadline.is_some() || !self.try_overwrite_string(owner, key, value, now) {
             self.write_value(owner, key, value, deadline, None, now);
         }
     }
 
-    /// The deadline that results from giving a key this `lifetime` now.
-    pub(super) fn deadline_of(&self, key: &[u8], lifetime: Lifetime, now: WallMs) -> Result<Option<WallMs>> {
-        match lifetime {
-            Lifetime::Endless => Ok(None),
-            Lifetime::Kept => Ok(self.expires_at(key, now).flatten()),
-            Lifetime::ForMs(span_ms) => moment("set", now.0.saturating_add(span_ms)).map(Some),
-            Lifetime::Until(at) => moment("set", at.0).map(Some),
+    /// The deadline that results from giving a key this `expiry` now.
+    pub(super) fn deadline_of(&self, key: &[u8], expiry: SetExpiry, now: WallMs) -> Result<Option<WallMs>> {
+        match expiry {
+            SetExpiry::Never => Ok(None),
+            SetExpiry::Keep => Ok(self.expires_at(key, now).flatten()),
+            SetExpiry::AfterMs(span_ms) => deadline_at("set", now.0.saturating_add(span_ms)).map(Some),
+            SetExpiry::At(at) => deadline_at("set", at.0).map(Some),
         }
     }
 
@@ -65,9 +65,9 @@ impl Replica {
         seconds: Option<i64>,
         now: WallMs,
     ) -> Result<Option<WallMs>> {
-        self.check_room(key)?;
+        self.check_key_and_memory(key)?;
         self.limits.check_value(value)?;
-        seconds.map(|seconds| life(command, seconds, now)).transpose()
+        seconds.map(|seconds| positive_deadline(command, seconds, now)).transpose()
     }
 
     pub(crate) fn write_value(
@@ -76,28 +76,32 @@ impl Replica {
         key: &[u8],
         value: &[u8],
         deadline: Option<WallMs>,
-        answers: Option<(ForCall, &Answer)>,
+        reply_to: Option<(CallContext, &AtomicReply)>,
         now: WallMs,
     ) {
         let observed = self.observe_key(key, now);
         let seen = observed.seen(&self.origins);
-        self.commit_answering(now, Action::Set { key: Raw(key), value: Raw(value), deadline, owner, seen }, answers);
+        self.commit_with_reply(
+            now,
+            Action::Set { key: Raw(key), value: Raw(value), deadline, owner, observed: seen },
+            reply_to,
+        );
     }
 
     /// `GET key`.
     pub fn get(&self, key: &[u8], now: WallMs) -> Result<Option<Bytes>> {
-        Ok(self.view(key, now)?.map(View::to_bytes))
+        Ok(self.string_view(key, now)?.map(VisibleValue::to_bytes))
     }
 
     /// Like [`get`](Self::get), without copying the value.
     pub fn value(&self, key: &[u8], now: WallMs) -> Result<Option<Cow<'_, [u8]>>> {
-        Ok(self.view(key, now)?.map(View::as_bytes))
+        Ok(self.string_view(key, now)?.map(VisibleValue::as_bytes))
     }
 
     #[inline]
-    fn view(&self, key: &[u8], now: WallMs) -> Result<Option<View<'_>>> {
+    fn string_view(&self, key: &[u8], now: WallMs) -> Result<Option<VisibleValue<'_>>> {
         self.check_open()?;
-        let entry = self.typed(key, Type::String, now)?;
-        Ok(entry.and_then(|entry| entry.string().view(&self.origins)))
+        let key_state = self.lookup_typed(key, Type::String, now)?;
+        Ok(key_state.and_then(|key_state| key_state.string().view(&self.origins)))
     }
 }

@@ -5,98 +5,101 @@
 
 use headcount_cluster::Origin;
 
-use super::merge::{Merge, RowName, retain};
+use super::merge::{EntryId, SnapshotMerge, retain_entries};
 use crate::blob::Blob;
 use crate::dot::{OriginIx, Tag};
 use crate::element::ElementKey;
 use crate::op::{Action, Op};
 use crate::origin::Origins;
-use crate::store::before::Spot;
-use crate::store::expiry::ExpiryRow;
+use crate::store::before_image::WatchedSlot;
+use crate::store::expiry::ExpiryEntry;
 use crate::store::keyspace::Keyspace;
-use crate::store::register::{Content, Desk, Register, Row};
-use crate::store::walk::{Piece, Stop};
+use crate::store::register::{Content, Entry, Register, RegisterContext};
+use crate::store::scan::{ScanItem, ScanPosition};
 
 /// The context for deciding which entries to remove.
 #[derive(Debug)]
 pub(super) struct Sweep<'a> {
-    pub(super) merge: &'a Merge,
+    pub(super) merge: &'a SnapshotMerge,
     pub(super) origins: &'a Origins,
 }
 
 impl Sweep<'_> {
     /// Whether any entry of a piece must be removed.
-    pub(super) fn dooms(&self, key: &[u8], piece: Piece<'_>) -> bool {
-        match piece {
-            Piece::String(row) => self.dooms_row(key, None, row),
-            Piece::Field(field, row) => self.dooms_row(key, Some(field), row),
-            Piece::Expiry(rows) => rows.iter().any(|row| self.dooms_expiry(key, row)),
-            Piece::Member(member, tags) => tags.iter().any(|tag| self.dooms_member(key, member, tag)),
-            Piece::Element(name, element) => self.dooms_element(key, name, &element.tag(name)),
+    pub(super) fn should_remove(&self, key: &[u8], item: ScanItem<'_>) -> bool {
+        match item {
+            ScanItem::String(entry) => self.should_remove_entry(key, None, entry),
+            ScanItem::Field(field, entry) => self.should_remove_entry(key, Some(field), entry),
+            ScanItem::Expiry(entries) => entries.iter().any(|entry| self.should_remove_expiry(key, entry)),
+            ScanItem::Member(member, tags) => tags.iter().any(|tag| self.should_remove_member(key, member, tag)),
+            ScanItem::Element(name, element) => self.should_remove_element(key, name, &element.tag(name)),
         }
     }
 
     /// Removes those entries of a piece that must be removed, if any.
-    pub(super) fn remove(&self, keyspace: &mut Keyspace, key: &Blob, stop: &Stop) {
-        let spot = match stop {
-            Stop::String(_) => Some(Spot::String),
-            Stop::Expiry => None,
-            Stop::Member(member) => Some(Spot::Member(member.clone())),
-            Stop::Element(name) => Some(Spot::Element(*name)),
-            Stop::Field(field, _) => Some(Spot::Field(field.clone())),
+    pub(super) fn remove(&self, keyspace: &mut Keyspace, key: &Blob, position: &ScanPosition) {
+        let slot = match position {
+            ScanPosition::String(_) => Some(WatchedSlot::String),
+            ScanPosition::Expiry => None,
+            ScanPosition::Member(member) => Some(WatchedSlot::Member(member.clone())),
+            ScanPosition::Element(name) => Some(WatchedSlot::Element(*name)),
+            ScanPosition::Field(field, _) => Some(WatchedSlot::Field(field.clone())),
         };
         if !keyspace.watches.is_empty() {
-            keyspace.watches.touch(&keyspace.keys, key, spot, self.origins);
+            keyspace.watches.touch(&keyspace.keys, key, slot, self.origins);
         }
-        keyspace.change(key, self.origins, |entry, ledger, _| match stop {
-            Stop::String(_) => {
-                self.clean(entry.string_mut(), &mut Desk { key, field: None, ledger, spent: None });
+        keyspace.update(key, self.origins, |key_state, ledger, _| match position {
+            ScanPosition::String(_) => {
+                self.sweep_register(
+                    key_state.string_mut(),
+                    &mut RegisterContext { key, field: None, ledger, tombstones: None },
+                );
             }
-            Stop::Field(field, _) => {
-                if let Some(hash) = entry.hash_mut() {
-                    let mut desk = Desk { key, field: Some(field), ledger, spent: None };
-                    hash.change(field, |register| self.clean(register, &mut desk));
+            ScanPosition::Field(field, _) => {
+                if let Some(hash) = key_state.hash_mut() {
+                    let mut ctx = RegisterContext { key, field: Some(field), ledger, tombstones: None };
+                    hash.update(field, |register| self.sweep_register(register, &mut ctx));
                 }
             }
-            Stop::Expiry => entry.drop_expiry(key, |row| self.dooms_expiry(key, row), ledger),
-            Stop::Member(member) => {
-                if let Some(set) = entry.set_mut() {
-                    set.drop_member(key, member, |tag| self.dooms_member(key, member, tag), ledger);
+            ScanPosition::Expiry => key_state.drop_expiry(key, |entry| self.should_remove_expiry(key, entry), ledger),
+            ScanPosition::Member(member) => {
+                if let Some(set) = key_state.set_mut() {
+                    set.drop_member(key, member, |tag| self.should_remove_member(key, member, tag), ledger);
                 }
             }
-            Stop::Element(name) => {
-                if let Some(list) = entry.list_mut() {
-                    list.drop_row(key, name, |tag| self.dooms_element(key, name, tag), ledger);
+            ScanPosition::Element(name) => {
+                if let Some(list) = key_state.list_mut() {
+                    list.drop_entry(key, name, |tag| self.should_remove_element(key, name, tag), ledger);
                 }
             }
         });
     }
 
-    fn clean(&self, register: &mut Register, desk: &mut Desk<'_>) {
-        let (key, field) = (desk.key, desk.field);
-        retain(register, |row| !self.dooms_row(key, field, row), desk);
+    fn sweep_register(&self, register: &mut Register, ctx: &mut RegisterContext<'_>) {
+        let (key, field) = (ctx.key, ctx.field);
+        retain_entries(register, |entry| !self.should_remove_entry(key, field, entry), ctx);
     }
 
-    fn dooms_row(&self, key: &[u8], field: Option<&[u8]>, row: &Row) -> bool {
-        let origin = self.origin(&row.tag);
-        let place = match row.content() {
-            Content::Value { .. } => RowName::Value(field, origin, row.tag.seq),
-            Content::Count(_) => RowName::Count(field, origin, row.tag.owner.0),
+    fn should_remove_entry(&self, key: &[u8], field: Option<&[u8]>, entry: &Entry) -> bool {
+        let origin = self.origin(&entry.tag);
+        let id = match entry.content() {
+            Content::Value { .. } => EntryId::Value(field, origin, entry.tag.seq),
+            Content::Count(_) => EntryId::Count(field, origin, entry.tag.owner.0),
         };
-        self.covers(&row.tag) && self.merge.lacks(key, &place)
+        self.covers(&entry.tag) && self.merge.is_missing(key, &id)
     }
 
-    fn dooms_member(&self, key: &[u8], member: &[u8], tag: &Tag) -> bool {
-        let place = RowName::Member(member, self.origin(tag), tag.seq, tag.owner.0);
-        self.covers(tag) && self.merge.lacks(key, &place)
+    fn should_remove_member(&self, key: &[u8], member: &[u8], tag: &Tag) -> bool {
+        let id = EntryId::Member(member, self.origin(tag), tag.seq, tag.owner.0);
+        self.covers(tag) && self.merge.is_missing(key, &id)
     }
 
-    fn dooms_expiry(&self, key: &[u8], row: &ExpiryRow) -> bool {
-        self.covers(&row.tag) && self.merge.lacks(key, &RowName::Expiry(self.origin(&row.tag), row.tag.seq))
+    fn should_remove_expiry(&self, key: &[u8], entry: &ExpiryEntry) -> bool {
+        self.covers(&entry.tag) && self.merge.is_missing(key, &EntryId::Expiry(self.origin(&entry.tag), entry.tag.seq))
     }
 
-    fn dooms_element(&self, key: &[u8], name: &ElementKey, tag: &Tag) -> bool {
-        self.covers(tag) && self.merge.lacks(key, &RowName::Element(name.origin.0, name.seq, name.index))
+    fn should_remove_element(&self, key: &[u8], name: &ElementKey, tag: &Tag) -> bool {
+        self.covers(tag) && self.merge.is_missing(key, &EntryId::Element(name.origin.0, name.seq, name.index))
     }
 
     fn covers(&self, tag: &Tag) -> bool {
@@ -110,64 +113,66 @@ impl Sweep<'_> {
 
 /// Positions to which operations have added entries since the sweep began.
 #[derive(Debug, Default)]
-pub(super) struct Again {
-    places: Vec<(Blob, Stop)>,
-    /// The memory that `places` uses.
+pub(super) struct ResweepQueue {
+    positions: Vec<(Blob, ScanPosition)>,
+    /// The memory that `positions` uses.
     bytes: usize,
 }
 
-impl Again {
+impl ResweepQueue {
     pub(super) fn is_empty(&self) -> bool {
-        self.places.is_empty()
+        self.positions.is_empty()
     }
 
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Removes and returns up to `most` positions.
-    pub(super) fn take(&mut self, most: usize) -> Vec<(Blob, Stop)> {
-        let left = self.places.len().saturating_sub(most);
-        let taken = self.places.split_off(left);
-        if self.places.is_empty() {
+    /// Removes and returns up to `limit` positions.
+    pub(super) fn take(&mut self, limit: usize) -> Vec<(Blob, ScanPosition)> {
+        let left = self.positions.len().saturating_sub(limit);
+        let taken = self.positions.split_off(left);
+        if self.positions.is_empty() {
             self.bytes = 0;
         }
         taken
     }
 
     /// Records the positions to which an operation adds entries.
-    pub(super) fn note(&mut self, op: &Op<'_>, dot: (OriginIx, u64), origin: Origin) {
+    pub(super) fn record_op(&mut self, op: &Op<'_>, dot: (OriginIx, u64), origin: Origin) {
         match &op.action {
-            Action::Set { key, .. } | Action::Incr { key, field: None, .. } => self.add(key.0, Stop::String(dot)),
-            Action::Incr { key, field: Some(field), .. } => self.add(key.0, Stop::Field(field.0.into(), dot)),
+            Action::Set { key, .. } | Action::Incr { key, field: None, .. } => {
+                self.add(key.0, ScanPosition::String(dot))
+            }
+            Action::Incr { key, field: Some(field), .. } => self.add(key.0, ScanPosition::Field(field.0.into(), dot)),
             Action::Sadd { key, members, .. } => {
-                members.0.iter().for_each(|member| self.add(key.0, Stop::Member(member.0.into())));
+                members.0.iter().for_each(|member| self.add(key.0, ScanPosition::Member(member.0.into())));
             }
             Action::Hset { key, pairs, .. } => {
-                pairs.0.chunks_exact(2).for_each(|pair| self.add(key.0, Stop::Field(pair[0].0.into(), dot)));
+                pairs.0.chunks_exact(2).for_each(|pair| self.add(key.0, ScanPosition::Field(pair[0].0.into(), dot)));
             }
-            Action::Expire { key, .. } => self.add(key.0, Stop::Expiry),
+            Action::Expire { key, .. } => self.add(key.0, ScanPosition::Expiry),
             Action::Push { key, position, values, .. } => {
                 let (seq, stamp, position) = (dot.1, op.stamp, *position);
                 for (index, _) in (0..).zip(&values.0) {
-                    self.add(key.0, Stop::Element(ElementKey { position, stamp, origin, seq, index }));
+                    self.add(key.0, ScanPosition::Element(ElementKey { position, stamp, origin, seq, index }));
                 }
             }
             Action::Del { .. }
             | Action::Srem { .. }
             | Action::Hdel { .. }
             | Action::EndSession { .. }
-            | Action::Settled { .. }
-            | Action::Take { .. } => {}
+            | Action::ResultsAcked { .. }
+            | Action::Pop { .. } => {}
         }
     }
 
-    fn add(&mut self, key: &[u8], stop: Stop) {
-        let name = match &stop {
-            Stop::Member(name) | Stop::Field(name, _) => name.len(),
-            Stop::String(_) | Stop::Expiry | Stop::Element(_) => 0,
+    fn add(&mut self, key: &[u8], position: ScanPosition) {
+        let name = match &position {
+            ScanPosition::Member(name) | ScanPosition::Field(name, _) => name.len(),
+            ScanPosition::String(_) | ScanPosition::Expiry | ScanPosition::Element(_) => 0,
         };
-        self.bytes += size_of::<(Blob, Stop)>() + key.len() + name;
-        self.places.push((key.into(), stop));
+        self.bytes += size_of::<(Blob, ScanPosition)>() + key.len() + name;
+        self.positions.push((key.into(), position));
     }
 }

@@ -11,8 +11,8 @@ use crate::dot::OriginIx;
 use crate::error::{Error, Result};
 use crate::limits::MAX_WATCHED_ENTRIES;
 use crate::pubsub::Mailbox;
-use crate::store::authors::Standing;
-use crate::store::before::Before;
+use crate::store::authors::OriginStatus;
+use crate::store::before_image::BeforeImage;
 use crate::store::change::{Author, Change, WatchEvent};
 use crate::store::watches::{Selector, WatchId};
 
@@ -34,13 +34,13 @@ impl Replica {
         if count > limit {
             return Err(Error::TooMany { what: "watches", count, limit, name: "max_watches" });
         }
-        self.tell_expired(now);
+        self.notify_expired(now);
         let mailbox = Arc::new(Mailbox::new(queue));
         let id = self.keyspace.watches.add(selector, Arc::clone(&mailbox));
         // The new watcher gets no events for keys that have already expired.
         self.keyspace.watches.advance_expired(now);
-        let past = self.keyspace.deadlines.past(now).filter(|key| selector.covers(key));
-        let hidden = |key: &&Blob| self.keyspace.keys.get(key).is_some_and(|entry| self.is_expired(entry, now));
+        let past = self.keyspace.deadlines.expired(now).filter(|key| selector.covers(key));
+        let hidden = |key: &&Blob| self.keyspace.keys.get(key).is_some_and(|key_state| self.is_expired(key_state, now));
         for key in past.filter(hidden).cloned().collect::<Vec<_>>() {
             self.keyspace.watches.set_expired(&key, true);
         }
@@ -55,46 +55,46 @@ impl Replica {
     /// Clears a watcher's queue, so that its next event is the first change to what readers see now.
     pub(crate) fn restart_watch(&mut self, mailbox: &Mailbox<WatchEvent>, now: WallMs) -> Result<()> {
         self.check_open()?;
-        self.tell_expired(now);
+        self.notify_expired(now);
         mailbox.clear();
         Ok(())
     }
 
     /// Clears a watcher's queue and returns the current state as a list of changes from an empty one.
-    pub(crate) fn watched_now(
+    pub(crate) fn reset_watch(
         &mut self,
         selector: &Selector,
         mailbox: &Mailbox<WatchEvent>,
         now: WallMs,
     ) -> Result<Vec<Change>> {
         self.restart_watch(mailbox, now)?;
-        let rows = &self.keyspace.keys;
+        let all_keys = &self.keyspace.keys;
         let mut keys: Vec<_> = match selector {
-            Selector::Key(name) => rows.get_key_value(name).into_iter().collect(),
-            Selector::Prefix(_) => rows.iter().filter(|(key, _)| selector.covers(key)).collect(),
+            Selector::Key(name) => all_keys.get_key_value(name).into_iter().collect(),
+            Selector::Prefix(_) => all_keys.iter().filter(|(key, _)| selector.covers(key)).collect(),
         };
-        keys.retain(|(key, _)| self.live(key, now).is_some());
+        keys.retain(|(key, _)| self.lookup(key, now).is_some());
         keys.sort_by_key(|(key, _)| *key);
-        let appear = |(key, entry)| Before::hidden().changes(key, Some(entry), false, None, &self.origins);
+        let appear = |(key, key_state)| BeforeImage::hidden().changes(key, Some(key_state), false, None, &self.origins);
         Ok(keys.into_iter().flat_map(appear).collect())
     }
 
     /// Notifies watchers of the visible changes since the last call, and attributes them to `author`.
-    pub(crate) fn tell_watchers(&mut self, author: Option<Origin>, now: WallMs) {
+    pub(crate) fn notify_watchers(&mut self, author: Option<Origin>, now: WallMs) {
         if self.keyspace.watches.is_empty() {
             return;
         }
         let author = author.map(|origin| self.author(origin));
         for (key, mut before) in self.keyspace.watches.take_touched() {
-            let entry = self.keyspace.keys.get(&key);
-            let expired = entry.is_some_and(|entry| self.is_expired(entry, now));
+            let key_state = self.keyspace.keys.get(&key);
+            let expired = key_state.is_some_and(|key_state| self.is_expired(key_state, now));
             let missed = if let Some(entries) = before.skipped() {
                 self.keyspace.watches.deliver_gap(&key, entries)
             } else {
                 if expired {
-                    before.note_all(entry, &self.origins);
+                    before.record_all(key_state, &self.origins);
                 }
-                let seen = entry.filter(|_| !expired);
+                let seen = key_state.filter(|_| !expired);
                 let changes = before.changes(&key, seen, expired, author.as_ref().filter(|_| !expired), &self.origins);
                 self.keyspace.watches.deliver(&key, &changes)
             };
@@ -118,42 +118,42 @@ impl Replica {
         self.keyspace.watches.mute(key);
         let result = command(self);
         self.keyspace.watches.unmute(entries);
-        self.tell_watchers(None, now);
+        self.notify_watchers(None, now);
         result
     }
 
     /// Notifies watchers of expired keys. This runs before any other notification, so that an expiry is not attributed
     /// to the author of the next operation.
     #[inline]
-    pub(crate) fn tell_expired(&mut self, now: WallMs) {
+    pub(crate) fn notify_expired(&mut self, now: WallMs) {
         if !self.keyspace.watches.is_empty() {
-            self.tell_watchers_of_expired(now);
+            self.notify_expired_slow(now);
         }
     }
 
-    fn tell_watchers_of_expired(&mut self, now: WallMs) {
+    fn notify_expired_slow(&mut self, now: WallMs) {
         let from = self.keyspace.watches.advance_expired(now);
         for key in self.keyspace.deadlines.between(from, now) {
             self.keyspace.watches.touch_all(&self.keyspace.keys, key, &self.origins);
         }
-        self.tell_watchers(None, now);
+        self.notify_watchers(None, now);
     }
 
     /// Changes whether an origin's ephemeral entries are visible, and notifies watchers.
-    pub(crate) fn change_standing(&mut self, ix: OriginIx, standing: Standing, now: WallMs) {
-        self.tell_expired(now);
+    pub(crate) fn change_status(&mut self, ix: OriginIx, status: OriginStatus, now: WallMs) {
+        self.notify_expired(now);
         if !self.keyspace.watches.is_empty() {
-            for place in self.keyspace.ledger.places_of(ix) {
-                self.keyspace.watches.touch_place(&self.keyspace.keys, place, &self.origins);
+            for slot in self.keyspace.ledger.locations_of(ix) {
+                self.keyspace.watches.touch_location(&self.keyspace.keys, slot, &self.origins);
             }
         }
-        self.origins.set_standing(ix, standing);
-        self.tell_watchers(None, now);
+        self.origins.set_status(ix, status);
+        self.notify_watchers(None, now);
     }
 
     /// The next time at which a key expires.
     pub(crate) fn next_deadline(&self) -> Option<WallMs> {
-        self.keyspace.deadlines.next()
+        self.keyspace.deadlines.earliest()
     }
 
     pub(crate) fn author(&self, origin: Origin) -> Author {

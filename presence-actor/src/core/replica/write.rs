@@ -5,17 +5,17 @@ use headcount_cluster::{Hlc, Origin, WallMs, codec};
 use smallvec::SmallVec;
 
 use super::Replica;
-use crate::answers::{Answer, Answered, Dot, Taken};
+use crate::atomic::{AtomicReply, CallReply, Dot, PoppedElement};
 use crate::dot::OriginIx;
-use crate::limits::MAX_RUN_BYTES;
-use crate::op::{Action, Op, Seen};
+use crate::limits::MAX_OP_BATCH_BYTES;
+use crate::op::{Action, ObservedEntries, Op};
 use crate::origin::Origins;
-use crate::store::erase::{Erase, ErasedCount};
-use crate::store::keyspace::Effect;
+use crate::store::erase::{ErasedCount, Erasure};
+use crate::store::keyspace::ApplyMode;
 
 /// The call for which a home node executes a command, and the range of timestamps that it may write.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct ForCall {
+pub(crate) struct CallContext {
     pub(crate) caller: Origin,
     pub(crate) number: u64,
     pub(crate) earliest: Hlc,
@@ -24,10 +24,10 @@ pub(crate) struct ForCall {
 
 /// An operation that popped an element, carries a reply, or both.
 #[derive(Debug)]
-pub(crate) struct HomedWrite {
+pub(crate) struct AtomicWrite {
     pub(crate) dot: Dot,
-    pub(crate) taken: Option<Taken>,
-    pub(crate) answered: Option<Answered>,
+    pub(crate) popped: Option<PoppedElement>,
+    pub(crate) reply: Option<CallReply>,
     /// Whether it is another node's pop of an element that this node does not store.
     pub(crate) is_absent: bool,
 }
@@ -46,7 +46,7 @@ impl EarlyErasure {
     /// The operations that it observed and that have not been applied yet.
     pub(crate) fn missing(&self, origins: &Origins) -> Vec<Dot> {
         let op = crate::wire::decode_op(&mut &self.op[..]).ok();
-        let seen = op.as_ref().and_then(|op| op.action.seen());
+        let seen = op.as_ref().and_then(|op| op.action.observed());
         let dots = seen.into_iter().flat_map(|seen| seen.dots.iter().copied());
         dots.filter(|(origin, seq)| origins.applied(*origin) < *seq).map(|(origin, seq)| Dot { origin, seq }).collect()
     }
@@ -55,80 +55,87 @@ impl EarlyErasure {
 impl Replica {
     /// Numbers, logs and applies a local operation.
     pub(crate) fn commit(&mut self, now: WallMs, action: Action<'_>) {
-        self.commit_answering(now, action, None);
+        self.commit_with_reply(now, action, None);
     }
 
     /// Writes an operation that may carry the reply to a call.
-    pub(super) fn commit_answering(&mut self, now: WallMs, action: Action<'_>, answers: Option<(ForCall, &Answer)>) {
+    pub(super) fn commit_with_reply(
+        &mut self,
+        now: WallMs,
+        action: Action<'_>,
+        reply_to: Option<(CallContext, &AtomicReply)>,
+    ) {
         self.fence();
-        self.tell_expired(now);
+        self.notify_expired(now);
         if let Some(key) = action.key() {
-            self.busiest_keys.note(key);
+            self.hot_keys.record(key);
         }
-        let mut op = Op { stamp: self.clock.tick(now), answers: None, action };
-        if let Some((ForCall { caller, number, earliest, latest }, answer)) = answers {
+        let mut op = Op { stamp: self.clock.tick(now), result: None, action };
+        if let Some((CallContext { caller, number, earliest, latest }, reply)) = reply_to {
             op.stamp = op.stamp.max(earliest).min(latest);
-            op.answers = Some(Box::new(Answered { caller, number, answer: answer.clone() }));
+            op.result = Some(Box::new(CallReply { caller, number, reply: reply.clone() }));
             // As with a peer's timestamp, the clock ignores one that is too far ahead.
             let _ = self.clock.observe(op.stamp, now);
         }
-        let seq = self.number(|bytes| codec::append(&op, bytes));
+        let seq = self.append_op(|bytes| codec::append(&op, bytes));
         let erase = self.resolve(self.me, seq, &op.action);
-        self.keyspace.apply(&op, &erase, Effect::Whole, &self.origins);
+        self.keyspace.apply(&op, &erase, ApplyMode::Full, &self.origins);
         if erase.dots.iter().any(|(origin, seq)| self.origins.get(*origin).applied < *seq) {
-            self.repeat_later(self.me, seq, &op);
+            self.defer_erasure(self.me, seq, &op);
         }
-        self.announce(Dot { origin: self.origin(), seq }, &op, false, now);
+        self.publish_applied(Dot { origin: self.origin(), seq }, &op, false, now);
     }
 
     /// Applies the next operation of another origin. `raw` is its encoded form.
     pub(crate) fn apply(&mut self, author: OriginIx, seq: u64, op: &Op<'_>, raw: &[u8], now: WallMs) {
-        self.tell_expired(now);
+        self.notify_expired(now);
         let erase = self.resolve(author, seq, &op.action);
-        let rows = self.keyspace.ledger.rows();
-        self.keyspace.apply(op, &erase, Effect::Whole, &self.origins);
-        let is_absent = matches!(op.action, Action::Take { .. }) && self.keyspace.ledger.rows() == rows;
-        self.origins.advance(author, seq).log.append(seq, self.life.round(), |bytes| bytes.extend_from_slice(raw));
+        let rows = self.keyspace.ledger.entries();
+        self.keyspace.apply(op, &erase, ApplyMode::Full, &self.origins);
+        let is_absent = matches!(op.action, Action::Pop { .. }) && self.keyspace.ledger.entries() == rows;
+        self.origins.advance(author, seq).log.append(seq, self.uptime.round(), |bytes| bytes.extend_from_slice(raw));
         if let Some(journal) = &mut self.journal {
             journal.add_op(self.origins.name(author), seq, |bytes| bytes.extend_from_slice(raw));
         }
-        self.announce(Dot { origin: self.origins.name(author), seq }, op, is_absent, now);
+        self.publish_applied(Dot { origin: self.origins.name(author), seq }, op, is_absent, now);
     }
 
     /// Stores an operation that erased entries that the version vector does not cover yet, so that it can be repeated.
-    pub(crate) fn repeat_later(&mut self, author: OriginIx, seq: u64, op: &Op<'_>) {
+    pub(crate) fn defer_erasure(&mut self, author: OriginIx, seq: u64, op: &Op<'_>) {
         let mut bytes = Vec::new();
         codec::append(op, &mut bytes);
         self.early_erasures.push(EarlyErasure { author, seq, op: bytes.into() });
     }
 
     /// Notifies watchers of an applied operation, and records any pop or reply that it carries.
-    fn announce(&mut self, dot: Dot, op: &Op<'_>, is_absent: bool, now: WallMs) {
-        let taken = op.action.taken();
-        if taken.is_some() || op.answers.is_some() {
-            self.homed_write = Some(HomedWrite { dot, taken, answered: op.answers.as_deref().cloned(), is_absent });
+    fn publish_applied(&mut self, dot: Dot, op: &Op<'_>, is_absent: bool, now: WallMs) {
+        let popped = op.action.popped();
+        if popped.is_some() || op.result.is_some() {
+            self.atomic_write = Some(AtomicWrite { dot, popped, reply: op.result.as_deref().cloned(), is_absent });
         }
-        self.tell_watchers(Some(dot.origin), now);
+        self.notify_watchers(Some(dot.origin), now);
     }
 
     /// Whether all that an operation observed has been applied here.
-    pub(crate) fn depends_on_nothing_missing(&self, op: &Op<'_>) -> bool {
-        op.action.seen().is_none_or(|seen| seen.needs().all(|(origin, seq)| self.origins.applied(origin) >= seq))
+    pub(crate) fn has_dependencies_applied(&self, op: &Op<'_>) -> bool {
+        op.action
+            .observed()
+            .is_none_or(|seen| seen.dependencies().all(|(origin, seq)| self.origins.applied(origin) >= seq))
     }
 
     /// Assigns the next sequence number to a local operation, and appends the output of `encode` to the log and the
     /// journal.
-    pub(super) fn number(&mut self, encode: impl FnOnce(&mut Vec<u8>)) -> u64 {
-        let seq = self.written() + 1;
+    pub(super) fn append_op(&mut self, encode: impl FnOnce(&mut Vec<u8>)) -> u64 {
+        let seq = self.last_seq() + 1;
         let me = self.origins.advance(self.me, seq);
         let has_peers = !self.others.is_empty();
         if let Some(journal) = &mut self.journal {
             let op = journal.add_op(me.origin, seq, encode);
             if has_peers {
-                me.log.append(seq, self.life.round(), |bytes| bytes.extend_from_slice(op));
+                me.log.append(seq, self.uptime.round(), |bytes| bytes.extend_from_slice(op));
             }
         } else if has_peers {
-            me.log.append(seq, self.life.round(), encode);
+            me.log.append(seq, self.uptime.round(), encode);
         }
         self.has_logged |= has_peers;
         if !has_peers && me.log.bytes() > 0 {
@@ -146,23 +153,23 @@ impl Replica {
         waiting.retain(|erasure| {
             let Ok(op) = crate::wire::decode_op(&mut &erasure.op[..]) else { return false };
             let erase = self.resolve(erasure.author, erasure.seq, &op.action);
-            self.keyspace.apply(&op, &erase, Effect::Erasure, &self.origins);
-            !self.depends_on_nothing_missing(&op)
+            self.keyspace.apply(&op, &erase, ApplyMode::RemovalsOnly, &self.origins);
+            !self.has_dependencies_applied(&op)
         });
         self.early_erasures = waiting;
     }
 
     /// Resolves an operation's observation to this node's indices. An origin that is not known here has nothing to
     /// erase.
-    fn resolve<'a>(&self, author: OriginIx, seq: u64, action: &Action<'a>) -> Erase<'a> {
-        let mut erase = Erase { author, seq, dots: SmallVec::new(), counts: Vec::new() };
-        if let Some(Seen { dots, counts }) = action.seen() {
+    fn resolve<'a>(&self, author: OriginIx, seq: u64, action: &Action<'a>) -> Erasure<'a> {
+        let mut erase = Erasure { author, seq, dots: SmallVec::new(), counts: Vec::new() };
+        if let Some(ObservedEntries { dots, counts }) = action.observed() {
             for (origin, seq) in dots {
-                erase.dots.extend(self.origins.author(*origin).map(|ix| (ix, *seq)));
+                erase.dots.extend(self.origins.find_author(*origin).map(|ix| (ix, *seq)));
             }
             erase.dots.sort_unstable();
             for count in counts {
-                let Some(origin) = self.origins.author(count.origin) else { continue };
+                let Some(origin) = self.origins.find_author(count.origin) else { continue };
                 erase.counts.push(ErasedCount {
                     field: count.field.map(|field| field.0),
                     origin,
@@ -178,13 +185,13 @@ impl Replica {
 }
 
 /// Splits names into batches that each fit into one operation.
-pub(super) fn in_operations<'a>(mut names: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [&'a [u8]]> {
+pub(super) fn split_into_ops<'a>(mut names: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [&'a [u8]]> {
     std::iter::from_fn(move || {
         let mut bytes = 0;
         let beyond = names.iter().position(|name| {
             bytes += name.len() + size_of::<u32>();
-            bytes > Knob::RunBytes.cap(MAX_RUN_BYTES)
+            bytes > Knob::RunBytes.cap(MAX_OP_BATCH_BYTES)
         });
-        names.split_off(..beyond.map_or(names.len(), |beyond| beyond.max(1))).filter(|run| !run.is_empty())
+        names.split_off(..beyond.map_or(names.len(), |beyond| beyond.max(1))).filter(|batch| !batch.is_empty())
     })
 }

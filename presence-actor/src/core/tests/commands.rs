@@ -6,7 +6,7 @@ use crate::core::State;
 use crate::dot::Owner;
 use crate::element::End;
 use crate::error::Error;
-use crate::limits::{Limits, MAX_KEPT_LIST};
+use crate::limits::{Limits, MAX_CACHED_MEMBERS};
 use crate::reply::{Ttl, Type};
 
 const NOW: WallMs = WallMs(1_000_000);
@@ -55,7 +55,7 @@ fn hset_counts_new_fields_and_keeps_the_last_of_duplicate_values() {
     node.check_invariants();
 }
 
-fn texts(values: Vec<bytes::Bytes>) -> Vec<String> {
+fn to_strings(values: Vec<bytes::Bytes>) -> Vec<String> {
     values.into_iter().map(|value| String::from_utf8(value.to_vec()).unwrap()).collect()
 }
 
@@ -68,7 +68,7 @@ fn a_list_pushes_and_pops_at_both_ends_and_is_deleted_when_empty() {
     let mut node = node();
     assert_eq!(node.replica.push(SHARED, End::Right, b"l", &[b"c", b"d"], NOW), Ok(2));
     assert_eq!(node.replica.push(SHARED, End::Left, b"l", &[b"b", b"a"], NOW), Ok(4));
-    assert_eq!(texts(node.lrange(b"l", 0, -1, NOW).unwrap()), ["a", "b", "c", "d"]);
+    assert_eq!(to_strings(node.lrange(b"l", 0, -1, NOW).unwrap()), ["a", "b", "c", "d"]);
     assert_eq!(pop(&mut node, End::Left).as_deref(), Some(&b"a"[..]));
     assert_eq!(pop(&mut node, End::Right).as_deref(), Some(&b"d"[..]));
     assert_eq!(node.llen(b"l", NOW), Ok(2));
@@ -104,7 +104,7 @@ fn lrange_counts_from_either_end_and_clamps_its_indexes() {
         (i64::MIN, i64::MIN, ""),
         (0, -4, ""),
     ] {
-        assert_eq!(texts(node.lrange(b"l", start, stop, NOW).unwrap()).concat(), expected, "{start} {stop}");
+        assert_eq!(to_strings(node.lrange(b"l", start, stop, NOW).unwrap()).concat(), expected, "{start} {stop}");
     }
     assert_eq!(node.lrange(b"missing", 0, -1, NOW), Ok(vec![]));
 }
@@ -214,7 +214,7 @@ fn hincrbyex_increments_and_sets_the_expiry_or_does_neither() {
 #[test]
 fn smembers_of_an_unchanged_set_is_cached_up_to_the_limit() {
     let mut node = node();
-    let names: Vec<String> = (0..=MAX_KEPT_LIST).map(|n| n.to_string()).collect();
+    let names: Vec<String> = (0..=MAX_CACHED_MEMBERS).map(|n| n.to_string()).collect();
     for name in &names[1..] {
         node.replica.sadd(SHARED, b"lobby", &[name.as_bytes()], NOW).unwrap();
     }
@@ -222,7 +222,7 @@ fn smembers_of_an_unchanged_set_is_cached_up_to_the_limit() {
     assert_eq!(first.as_ptr(), second.as_ptr());
     node.replica.sadd(SHARED, b"lobby", &[names[0].as_bytes()], NOW).unwrap();
     let (third, fourth) = (node.smembers(b"lobby", NOW).unwrap(), node.smembers(b"lobby", NOW).unwrap());
-    assert_eq!((second.len(), third.len()), (MAX_KEPT_LIST, MAX_KEPT_LIST + 1));
+    assert_eq!((second.len(), third.len()), (MAX_CACHED_MEMBERS, MAX_CACHED_MEMBERS + 1));
     assert_ne!(third.as_ptr(), fourth.as_ptr(), "past the cap each reader has a list of its own");
 }
 
@@ -269,19 +269,19 @@ fn argument_limits_accept_the_bound_and_reject_one_more() {
     let four: [&[u8]; 4] = [b"1", b"2", b"3", b"4"];
     assert!(matches!(node.replica.sadd(SHARED, b"s", &four, NOW), Err(Error::TooMany { name: "max_arguments", .. })));
     assert!(node.replica.sadd(SHARED, b"s", &[b"1234", b"5678"], NOW).is_ok());
-    let heavy: [&[u8]; 3] = [b"1234", b"5678", b"9"];
+    let oversized: [&[u8]; 3] = [b"1234", b"5678", b"9"];
     assert!(matches!(
-        node.replica.sadd(SHARED, b"s", &heavy, NOW),
+        node.replica.sadd(SHARED, b"s", &oversized, NOW),
         Err(Error::TooLarge { name: "max_command_bytes", .. })
     ));
     assert!(matches!(node.publish(b"12345", b""), Err(Error::TooLarge { name: "max_topic_bytes", .. })));
     assert!(matches!(node.publish(b"1234", b"12345"), Err(Error::TooLarge { name: "max_message_bytes", .. })));
     assert_eq!(node.publish(b"1234", b"1234"), Ok(0));
     let family = node.open_family();
-    let kind = crate::pubsub::interest::Kind::Topic;
+    let kind = crate::pubsub::interest::SubscriptionKind::Topic;
     assert!(node.subscribe(kind, b"t", family, SHARED).is_ok());
-    let past = node.subscribe(kind, b"t", family, SHARED);
-    assert!(matches!(past, Err(Error::TooMany { name: "max_subscriptions", .. })));
+    let over_limit = node.subscribe(kind, b"t", family, SHARED);
+    assert!(matches!(over_limit, Err(Error::TooMany { name: "max_subscriptions", .. })));
 }
 
 #[test]

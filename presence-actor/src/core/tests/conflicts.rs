@@ -5,25 +5,25 @@
 
 use headcount_cluster::WallMs;
 
-use super::pairs::Command::{
+use super::command_pairs::Command::{
     Del, Expire, Hdel, Hincrby, Hset, Incrby, Lpop, Lpush, Persist, Rpop, Rpush, Sadd, Set, Setex, Srem,
 };
-use super::pairs::{Command, KEY, concurrently};
+use super::command_pairs::{Command, KEY, run_concurrently};
 use crate::core::State;
 
 /// The key's contents afterwards: if the first command has the later timestamp, and if the second has.
-type Shown = (&'static str, &'static str);
+type Outcomes = (&'static str, &'static str);
 
 struct Conflict {
     pair: &'static str,
     result: &'static str,
     /// The setup commands, the two concurrent commands, and the expected outcomes.
-    cases: &'static [(&'static [Command], Command, Command, Shown)],
+    cases: &'static [(&'static [Command], Command, Command, Outcomes)],
 }
 
 /// The same outcome for both timestamp orders.
-const fn both(shown: &'static str) -> Shown {
-    (shown, shown)
+const fn both(description: &'static str) -> Outcomes {
+    (description, description)
 }
 
 const CONFLICTS: &[Conflict] = &[
@@ -152,22 +152,22 @@ const CONFLICTS: &[Conflict] = &[
 ];
 
 /// The key's contents in a compact notation.
-fn shown(node: &State, now: WallMs) -> String {
+fn describe_key(node: &State, now: WallMs) -> String {
     let text = |bytes: bytes::Bytes| String::from_utf8_lossy(&bytes).into_owned();
-    let mut shown = node.get(KEY, now).ok().flatten().map(text).unwrap_or_default();
+    let mut description = node.get(KEY, now).ok().flatten().map(text).unwrap_or_default();
     let mut inner: Vec<String> = node.smembers(KEY, now).unwrap_or_default().into_iter().map(text).collect();
     let fields = node.hgetall(KEY, now).unwrap_or_default();
     inner.extend(fields.into_iter().map(|(field, value)| format!("{}:{}", text(field), text(value))));
     inner.sort();
     let list: Vec<String> = node.lrange(KEY, 0, -1, now).unwrap_or_default().into_iter().map(text).collect();
     if !inner.is_empty() {
-        shown = format!("{{{}}}", inner.join(","));
+        description = format!("{{{}}}", inner.join(","));
     } else if !list.is_empty() {
-        shown = format!("[{}]", list.join(","));
+        description = format!("[{}]", list.join(","));
     }
     match node.ttl(KEY, now).unwrap().as_seconds() {
-        ttl @ 0.. => format!("{shown} ttl {ttl}"),
-        _ => shown,
+        ttl @ 0.. => format!("{description} ttl {ttl}"),
+        _ => description,
     }
 }
 
@@ -176,9 +176,9 @@ fn each_line_of_the_table_holds() {
     for conflict in CONFLICTS {
         for (before, first, second, (first_later, second_later)) in conflict.cases {
             for (one_first, expected) in [(false, second_later), (true, first_later)] {
-                let (node, now) = concurrently(before, [*first, *second], one_first);
+                let (node, now) = run_concurrently(before, [*first, *second], one_first);
                 let case = format!("{}: {before:?}, then {first:?} and {second:?}", conflict.pair);
-                assert_eq!(shown(&node, now), *expected, "{case}, the first later: {one_first}");
+                assert_eq!(describe_key(&node, now), *expected, "{case}, the first later: {one_first}");
             }
         }
     }
@@ -186,9 +186,10 @@ fn each_line_of_the_table_holds() {
 
 #[test]
 fn the_manual_contains_this_table() {
-    let page = include_str!("../../../../docs/guarantees.md");
-    let (_, table) = page.split_once("| concurrent commands | outcome |\n|---|---|\n").expect("the page has the table");
-    let told: Vec<&str> = table.lines().take_while(|line| line.starts_with('|')).collect();
-    let known: Vec<String> = CONFLICTS.iter().map(|line| format!("| {} | {} |", line.pair, line.result)).collect();
-    assert_eq!(told, known);
+    let manual = include_str!("../../../../docs/guarantees.md");
+    let (_, table) =
+        manual.split_once("| concurrent commands | outcome |\n|---|---|\n").expect("the page has the table");
+    let documented: Vec<&str> = table.lines().take_while(|line| line.starts_with('|')).collect();
+    let expected: Vec<String> = CONFLICTS.iter().map(|line| format!("| {} | {} |", line.pair, line.result)).collect();
+    assert_eq!(documented, expected);
 }

@@ -17,7 +17,7 @@ pub(super) enum Step {
     Link(usize, usize),
     Gossip(usize),
     /// Advances the clock, then runs one slice of work on each node.
-    Pass(u64),
+    Advance(u64),
     /// Runs one slice of work on each node.
     Work,
 }
@@ -78,12 +78,12 @@ pub(super) fn step(nodes: usize) -> impl Strategy<Value = Step> {
     let node = 0..nodes;
     prop_oneof![
         8 => (node.clone(), write()).prop_map(|(n, w)| Step::Write(n, w)),
-        4 => (node.clone(), 1_usize..3).prop_map(|(n, most)| Step::Transmit(n, most)),
+        4 => (node.clone(), 1_usize..3).prop_map(|(n, max_frames)| Step::Transmit(n, max_frames)),
         8 => (node.clone(), node.clone(), any::<bool>()).prop_map(|(a, b, bulk)| Step::Deliver(a, b, bulk)),
         1 => (node.clone(), node.clone()).prop_map(|(a, b)| Step::Cut(a, b)),
         2 => (node.clone(), node.clone()).prop_map(|(a, b)| Step::Link(a, b)),
         2 => node.prop_map(Step::Gossip),
-        1 => (1_u64..1500).prop_map(Step::Pass),
+        1 => (1_u64..1500).prop_map(Step::Advance),
         6 => Just(Step::Work),
     ]
 }
@@ -120,28 +120,28 @@ fn apply(world: &mut World, node: usize, write: &Write) {
 pub(super) fn perform(world: &mut World, step: &Step) {
     match step {
         Step::Write(node, write) => apply(world, *node, write),
-        Step::Transmit(node, most) => world.transmit(*node, *most),
+        Step::Transmit(node, max_frames) => world.transmit(*node, *max_frames),
         Step::Deliver(from, to, bulk) => drop(world.deliver(*from, *to, *bulk)),
         Step::Cut(a, b) if a != b => world.cut(*a, *b),
         Step::Link(a, b) if a != b => world.link(*a, *b),
         Step::Cut(..) | Step::Link(..) => {}
         Step::Gossip(node) => world.gossip(*node),
-        Step::Pass(ms) => {
+        Step::Advance(ms) => {
             world.now = world.now.plus_ms(*ms);
-            world.work_a_slice();
+            world.work_one_slice();
         }
-        Step::Work => world.work_a_slice(),
+        Step::Work => world.work_one_slice(),
     }
 }
 
 fn run(nodes: usize, limits: &Limits, steps: &[Step]) -> World {
-    let mut world = World::with(nodes, limits);
+    let mut world = World::with_limits(nodes, limits);
     for step in steps {
-        let before = rows(&world);
+        let before = digests_and_changes(&world);
         perform(&mut world, step);
         world.check_invariants();
-        for ((former, uncounted), (digest, changes)) in before.into_iter().zip(rows(&world)) {
-            assert!(digest == former || changes > uncounted, "every change is counted: {step:?}");
+        for ((old_digest, old_changes), (digest, changes)) in before.into_iter().zip(digests_and_changes(&world)) {
+            assert!(digest == old_digest || changes > old_changes, "every change is counted: {step:?}");
         }
     }
     for a in 0..nodes {
@@ -153,7 +153,7 @@ fn run(nodes: usize, limits: &Limits, steps: &[Step]) -> World {
 }
 
 /// Each node's digest and change counter.
-fn rows(world: &World) -> Vec<(u64, u64)> {
+fn digests_and_changes(world: &World) -> Vec<(u64, u64)> {
     world.nodes.iter().map(|state| (state.digest(), state.changes())).collect()
 }
 
@@ -186,12 +186,12 @@ pub(super) fn assert_same_view(world: &World) {
 }
 
 /// A few hundred by default; `./test --long` raises `PROPTEST_CASES`.
-pub(super) fn cases() -> ProptestConfig {
+pub(super) fn test_config() -> ProptestConfig {
     ProptestConfig { max_shrink_iters: 20_000, ..ProptestConfig::default() }
 }
 
 proptest! {
-    #![proptest_config(cases())]
+    #![proptest_config(test_config())]
 
     #[test]
     fn three_nodes_converge(steps in prop::collection::vec(step(3), 1..120)) {

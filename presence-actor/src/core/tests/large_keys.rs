@@ -6,7 +6,7 @@ use std::task::{Context, Poll, Waker};
 use super::world::World;
 use crate::dot::Owner;
 use crate::element::{ElementKey, End};
-use crate::limits::{MAX_TAKEN_ELEMENTS, MAX_WATCHED_ENTRIES};
+use crate::limits::{MAX_POPPED_ELEMENTS, MAX_WATCHED_ENTRIES};
 use crate::pubsub::Mailbox;
 use crate::store::change::WatchEvent;
 use crate::store::watches::Selector;
@@ -60,7 +60,7 @@ fn watchers_get_one_gap_for_a_key_that_is_too_large_to_describe() {
     store(&mut world, many);
     world.nodes[0].replica.expire(b"k", 1, world.now).unwrap();
     mailbox.clear();
-    world.pass(1000);
+    world.advance(1000);
     assert_eq!(received(&mailbox), (vec![many], 0), "expiry");
     world.sadd(0, "k", "m");
     assert_eq!(received(&mailbox), (vec![], 1));
@@ -70,16 +70,16 @@ fn watchers_get_one_gap_for_a_key_that_is_too_large_to_describe() {
 fn a_long_trim_is_applied_at_once_and_reaches_peers() {
     let mut world = World::new(2);
     let now = world.now;
-    let names = names(MAX_TAKEN_ELEMENTS + 2000);
+    let names = names(MAX_POPPED_ELEMENTS + 2000);
     for (run, values) in names.chunks(500).enumerate() {
         world.nodes[run % 2].replica.push(Owner::SHARED, End::Right, b"k", &bytes(values), now).unwrap();
         world.flush();
     }
     let mailbox = watch(&mut world, 0);
     let elements = world.nodes[0].elements(b"k", now).unwrap();
-    let doomed: Vec<ElementKey> = elements.map(|(name, _)| name).take(names.len() - 1).collect();
-    world.nodes[0].discard(b"k", &doomed, now);
-    assert_eq!(received(&mailbox), (vec![1999], MAX_TAKEN_ELEMENTS));
+    let trimmed: Vec<ElementKey> = elements.map(|(name, _)| name).take(names.len() - 1).collect();
+    world.nodes[0].remove_elements(b"k", &trimmed, now);
+    assert_eq!(received(&mailbox), (vec![1999], MAX_POPPED_ELEMENTS));
     world.flush();
     assert_eq!(world.nodes[1].lrange(b"k", 0, -1, now).unwrap(), names[names.len() - 1..]);
     world.assert_converged();
@@ -103,13 +103,13 @@ fn lengths_follow_writes_while_an_owner_is_down() {
     };
     (0..100).for_each(|player| add(&mut world, 1, player));
     world.flush();
-    world.down(1);
+    world.mark_down(1);
     assert_eq!(lengths(&world), [0; 3]);
     (90..120).for_each(|player| add(&mut world, 0, player));
     assert_eq!(lengths(&world), [30; 3]);
     world.introduce(0, 1);
     assert_eq!(lengths(&world), [120, 120, 130]);
-    world.gone_at(0, 1);
+    world.mark_gone_at(0, 1);
     assert_eq!(lengths(&world), [30; 3]);
     world.work();
     assert_eq!(lengths(&world), [30; 3]);
@@ -129,7 +129,7 @@ fn counting_keys_while_a_node_is_down_visits_only_the_keys_in_which_it_owns_entr
     replica.sadd(Owner::NODE, b"set", &[b"a", b"b", b"c"], now).unwrap();
     replica.set(Owner::NODE, b"string", b"v", None, now).unwrap();
     world.flush();
-    world.down(1);
+    world.mark_down(1);
     let node = &world.nodes[0];
     let visited: Vec<&[u8]> =
         node.keyspace.ledger.keys_owned_by(|origin| origin != node.me).map(|key| &**key).collect();

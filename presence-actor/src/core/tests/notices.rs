@@ -3,27 +3,27 @@
 use headcount_cluster::NodeId;
 
 use super::world::{World, member};
-use crate::core::notices::Memory;
+use crate::core::notices::MemoryPressure;
 use crate::core::peer::readiness::ReadyBy;
 use crate::core::{State, StateEvent};
 use crate::dot::Owner;
 use crate::home_requires::HomeRequires;
 use crate::limits::Limits;
 
-fn told(node: &mut State) -> Vec<StateEvent> {
+fn drain_events(node: &mut State) -> Vec<StateEvent> {
     std::iter::from_fn(|| node.poll_event()).collect()
 }
 
-fn memory_told(world: &mut World) -> Vec<Memory> {
-    world.rounds(3);
+fn memory_events(world: &mut World) -> Vec<MemoryPressure> {
+    world.run_rounds(3);
     let memory = |event| if let StateEvent::Memory { memory, .. } = event { Some(memory) } else { None };
-    told(&mut world.nodes[0]).into_iter().filter_map(memory).collect()
+    drain_events(&mut world.nodes[0]).into_iter().filter_map(memory).collect()
 }
 
 #[test]
 fn memory_is_reported_when_it_becomes_low_full_and_available_again() {
     let limits = Limits { max_memory_bytes: 100_000, ..Limits::default() };
-    let mut world = World::with(1, &limits);
+    let mut world = World::with_limits(1, &limits);
     let fill = |world: &mut World, until: usize| {
         for n in 0.. {
             if world.nodes[0].stats().memory_bytes >= until {
@@ -35,50 +35,56 @@ fn memory_is_reported_when_it_becomes_low_full_and_available_again() {
         }
     };
     fill(&mut world, 50_000);
-    assert_eq!(memory_told(&mut world), []);
+    assert_eq!(memory_events(&mut world), []);
     fill(&mut world, 82_000);
-    assert_eq!(memory_told(&mut world), [Memory::Short]);
+    assert_eq!(memory_events(&mut world), [MemoryPressure::High]);
     fill(&mut world, 100_001);
-    assert_eq!(memory_told(&mut world), [Memory::Full]);
+    assert_eq!(memory_events(&mut world), [MemoryPressure::Full]);
     for n in 0..15 {
         world.del(0, &format!("50000/{n}"));
     }
-    assert_eq!(memory_told(&mut world), [Memory::Short]);
+    assert_eq!(memory_events(&mut world), [MemoryPressure::High]);
     for n in 15..40 {
         world.del(0, &format!("50000/{n}"));
     }
-    assert_eq!(memory_told(&mut world), [Memory::Roomy]);
+    assert_eq!(memory_events(&mut world), [MemoryPressure::Normal]);
 }
 
 #[test]
 fn a_majority_is_reported_when_it_is_lost_and_regained() {
     let limits = Limits { home_requires: HomeRequires::Majority, ..Limits::default() };
-    let mut world = World::with(3, &limits);
-    told(&mut world.nodes[0]);
+    let mut world = World::with_limits(3, &limits);
+    drain_events(&mut world.nodes[0]);
     let absent: Vec<NodeId> = (1..3).map(|node| world.members[node].node.clone()).collect();
     for node in [1, 2] {
-        world.down(node);
+        world.mark_down(node);
     }
     world.nodes[0].handle_gossip(world.now);
-    let lost = StateEvent::Majority { lacks: true, of: 3, of_voters: false, absent: absent.clone(), behind: vec![] };
-    assert_eq!(told(&mut world.nodes[0]), [lost]);
+    let lost =
+        StateEvent::Majority { is_lost: true, total: 3, voters_only: false, absent: absent.clone(), behind: vec![] };
+    assert_eq!(drain_events(&mut world.nodes[0]), [lost]);
     world.introduce(0, 1);
     world.nodes[0].handle_gossip(world.now);
-    let back =
-        StateEvent::Majority { lacks: false, of: 3, of_voters: false, absent: absent[1..].to_vec(), behind: vec![] };
-    assert_eq!(told(&mut world.nodes[0]), [back]);
+    let back = StateEvent::Majority {
+        is_lost: false,
+        total: 3,
+        voters_only: false,
+        absent: absent[1..].to_vec(),
+        behind: vec![],
+    };
+    assert_eq!(drain_events(&mut world.nodes[0]), [back]);
 }
 
 #[test]
 fn calls_that_are_refused_for_lack_of_a_majority_are_counted() {
-    let mut world = World::with(3, &Limits { home_requires: HomeRequires::Majority, ..Limits::default() });
+    let mut world = World::with_limits(3, &Limits { home_requires: HomeRequires::Majority, ..Limits::default() });
     for node in [1, 2] {
-        world.down(node);
+        world.mark_down(node);
     }
     let end = crate::element::End::Left;
-    let pop = crate::answers::HomedCommand::Pop { key: b"jobs"[..].into(), end, wait: None };
-    assert!(world.nodes[0].answer_at_once(&pop, world.now).is_err());
-    assert!(world.nodes[0].begin_wait(end, &[b"jobs"], world.now).is_err());
+    let pop = crate::atomic::AtomicCommand::Pop { key: b"jobs"[..].into(), end, wait: None };
+    assert!(world.nodes[0].try_reply_locally(&pop, world.now).is_err());
+    assert!(world.nodes[0].begin_blocking_pop(end, &[b"jobs"], world.now).is_err());
     assert_eq!(world.nodes[0].stats().calls_to_try_again, 2);
 }
 
@@ -87,27 +93,27 @@ fn calls_that_are_refused_for_lack_of_a_majority_are_counted() {
 fn writes_confirmed_by_a_node_that_died_count_as_replicated() {
     let mut world = World::new(2);
     world.sadd(0, "lobby", "alice");
-    assert_eq!(world.nodes[0].unheard(), 1);
+    assert_eq!(world.nodes[0].unreplicated_ops(), 1);
     world.settle();
-    world.down(1);
-    assert_eq!(world.nodes[0].unheard(), 0);
+    world.mark_down(1);
+    assert_eq!(world.nodes[0].unreplicated_ops(), 0);
     world.sadd(0, "lobby", "bob");
-    assert_eq!(world.nodes[0].unheard(), 1, "only the second write is unreplicated");
-    world.gone_at(0, 1);
-    assert_eq!(world.nodes[0].unheard(), 1);
+    assert_eq!(world.nodes[0].unreplicated_ops(), 1, "only the second write is unreplicated");
+    world.mark_gone_at(0, 1);
+    assert_eq!(world.nodes[0].unreplicated_ops(), 1);
 }
 
 #[test]
 fn a_joiner_reports_which_nodes_it_waits_for() {
     let mut world = World::new(2);
-    let joiner = world.add_knowing(member(2, 1), Limits::default(), &[0]);
+    let joiner = world.add_with_peers(member(2, 1), Limits::default(), &[0]);
     for _ in 0..10 {
         world.now = world.now.plus_ms(200);
         world.gossip(joiner);
         world.flush();
     }
-    let waits_for = vec![world.members[1].node.clone()];
-    assert_eq!(told(&mut world.nodes[joiner]), [StateEvent::StillJoining { waits_for }]);
+    let waiting_for = vec![world.members[1].node.clone()];
+    assert_eq!(drain_events(&mut world.nodes[joiner]), [StateEvent::StillJoining { waiting_for }]);
 }
 
 /// A node whose only peer is Up by gossip and cannot be linked does not get ready. Its own log must say why.
@@ -123,7 +129,7 @@ fn a_joiner_reports_peers_that_it_has_no_link_to() {
         state.handle_gossip(world.now);
     }
     assert!(state.ready().is_none());
-    assert_eq!(told(&mut state), [StateEvent::Unlinked { peers: vec![seed.node] }]);
+    assert_eq!(drain_events(&mut state), [StateEvent::Unlinked { peers: vec![seed.node] }]);
 }
 
 #[test]

@@ -45,7 +45,7 @@ fn step() -> impl Strategy<Value = Step> {
         3 => (node.clone(), 0_u8..4, any::<u8>()).prop_map(|(n, f, v)| Step::Hset(n, f, v)),
         2 => (node.clone(), 0_u8..4).prop_map(|(n, f)| Step::Hdel(n, f)),
         2 => (node.clone(), -5_i64..6).prop_map(|(n, by)| Step::Incrby(n, by)),
-        5 => (node.clone(), 1_usize..3).prop_map(|(n, most)| Step::Transmit(n, most)),
+        5 => (node.clone(), 1_usize..3).prop_map(|(n, max_frames)| Step::Transmit(n, max_frames)),
         9 => (node.clone(), node.clone()).prop_map(|(a, b)| Step::Deliver(a, b)),
         1 => (node.clone(), node.clone()).prop_map(|(a, b)| Step::Cut(a, b)),
         1 => (node.clone(), node.clone()).prop_map(|(a, b)| Step::Link(a, b)),
@@ -79,17 +79,17 @@ impl Oracle {
     }
 }
 
-struct Pair {
+struct Harness {
     world: World,
     oracles: Vec<Oracle>,
     /// Per author, its operations in order: operation `n` of the core's stream is at `n - 1`.
     written: [Vec<Op>; NODES],
 }
 
-impl Pair {
+impl Harness {
     fn new() -> Self {
         Self {
-            world: World::with(NODES, &Limits::default()),
+            world: World::with_limits(NODES, &Limits::default()),
             oracles: (0..NODES).map(|_| Oracle::default()).collect(),
             written: Default::default(),
         }
@@ -110,10 +110,10 @@ impl Pair {
             }
             Step::Srem(node, member) => {
                 let removed = self.world.nodes[*node].replica.srem(SET, &[&[*member]], now).unwrap();
-                let there = self.oracles[*node].set.contains(member);
-                assert_eq!(removed == 1, there.val);
-                if there.val {
-                    let op = self.oracles[*node].set.rm(*member, there.derive_rm_ctx());
+                let current = self.oracles[*node].set.contains(member);
+                assert_eq!(removed == 1, current.val);
+                if current.val {
+                    let op = self.oracles[*node].set.rm(*member, current.derive_rm_ctx());
                     self.write(*node, Op::Set(op));
                 }
             }
@@ -126,9 +126,9 @@ impl Pair {
             }
             Step::Hdel(node, field) => {
                 let removed = self.world.nodes[*node].replica.hdel(HASH, &[&[*field]], now).unwrap();
-                let there = self.oracles[*node].hash.get(field);
-                assert_eq!(removed == 1, there.val.is_some());
-                if there.val.is_some() {
+                let current = self.oracles[*node].hash.get(field);
+                assert_eq!(removed == 1, current.val.is_some());
+                if current.val.is_some() {
                     // Remove everything that the node has seen of the field, including overwritten values, which a
                     // `Map` would otherwise keep.
                     let hash = &self.oracles[*node].hash;
@@ -143,19 +143,19 @@ impl Pair {
                 let op = if *by < 0 { counter.dec_many(*node, steps) } else { counter.inc_many(*node, steps) };
                 self.write(*node, Op::Counter(op));
             }
-            Step::Transmit(node, most) => self.world.transmit(*node, *most),
+            Step::Transmit(node, max_frames) => self.world.transmit(*node, *max_frames),
             Step::Deliver(from, to) => drop(self.world.deliver(*from, *to, false)),
             Step::Cut(a, b) if a != b => self.world.cut(*a, *b),
             Step::Link(a, b) if a != b => self.world.link(*a, *b),
             Step::Cut(..) | Step::Link(..) => {}
             Step::Gossip(node) => self.world.gossip(*node),
         }
-        self.follow();
+        self.sync_oracles();
         self.compare();
     }
 
     /// Applies to each oracle the operations that its node has applied since the last call.
-    fn follow(&mut self) {
+    fn sync_oracles(&mut self) {
         for node in 0..NODES {
             for author in 0..NODES {
                 let applied = self.world.nodes[node].vector().get(&self.world.origin(author));
@@ -171,18 +171,18 @@ impl Pair {
     fn compare(&self) {
         let now = self.world.now;
         for (node, oracle) in self.world.nodes.iter().zip(&self.oracles) {
-            let ours: BTreeSet<u8> = node.smembers(SET, now).unwrap().iter().map(|member| member[0]).collect();
-            assert_eq!(ours, oracle.set.read().val.into_iter().collect(), "the set");
-            let ours: BTreeMap<u8, u8> = node.hgetall(HASH, now).unwrap().iter().map(|(f, v)| (f[0], v[0])).collect();
-            let theirs: BTreeMap<u8, Vec<u8>> =
+            let actual: BTreeSet<u8> = node.smembers(SET, now).unwrap().iter().map(|member| member[0]).collect();
+            assert_eq!(actual, oracle.set.read().val.into_iter().collect(), "the set");
+            let actual: BTreeMap<u8, u8> = node.hgetall(HASH, now).unwrap().iter().map(|(f, v)| (f[0], v[0])).collect();
+            let expected: BTreeMap<u8, Vec<u8>> =
                 oracle.hash.iter().map(|field| (*field.val.0, field.val.1.read().val)).collect();
-            assert!(ours.keys().eq(theirs.keys()), "the fields: {ours:?} {theirs:?}");
-            for (field, value) in ours {
-                assert!(theirs[&field].contains(&value), "field {field}: {value} of {:?}", theirs[&field]);
+            assert!(actual.keys().eq(expected.keys()), "the fields: {actual:?} {expected:?}");
+            for (field, value) in actual {
+                assert!(expected[&field].contains(&value), "field {field}: {value} of {:?}", expected[&field]);
             }
-            let ours =
+            let actual =
                 node.get(COUNTER, now).unwrap().map_or("0".to_owned(), |sum| String::from_utf8_lossy(&sum).into());
-            assert_eq!(ours, oracle.counter.read().to_string(), "the counter");
+            assert_eq!(actual, oracle.counter.read().to_string(), "the counter");
         }
     }
 }
@@ -190,7 +190,7 @@ impl Pair {
 proptest! {
     #[test]
     fn sets_hashes_and_counters_match_the_reference_crdts(steps in prop::collection::vec(step(), 1..150)) {
-        let mut pair = Pair::new();
+        let mut pair = Harness::new();
         for step in &steps {
             pair.run(step);
         }
@@ -198,7 +198,7 @@ proptest! {
             (0..a).for_each(|b| pair.world.link(a, b));
         }
         pair.world.settle();
-        pair.follow();
+        pair.sync_oracles();
         pair.compare();
         pair.world.assert_converged();
         assert!(pair.oracles.windows(2).all(|pair| pair[0].applied == pair[1].applied));

@@ -14,7 +14,7 @@ fn set(world: &mut World, node: usize, owner: Owner, value: &str) {
 }
 
 /// Reads the string and the hash field on a node.
-fn shown(world: &World, node: usize) -> (Option<String>, Option<String>) {
+fn read_both(world: &World, node: usize) -> (Option<String>, Option<String>) {
     let field = world.nodes[node].hget(b"h", b"f", world.now).unwrap();
     (world.get(node, "k"), field.map(|value| String::from_utf8(value.to_vec()).unwrap()))
 }
@@ -30,11 +30,11 @@ fn a_shared_value_over_an_owned_one_stays_when_the_former_owner_dies() {
     world.flush();
     set(&mut world, 1, SHARED, "shared");
     world.flush();
-    world.down(0);
-    assert_eq!(shown(&world, 1), both("shared"));
-    world.gone_at(1, 0);
+    world.mark_down(0);
+    assert_eq!(read_both(&world, 1), both("shared"));
+    world.mark_gone_at(1, 0);
     world.work();
-    assert_eq!(shown(&world, 1), both("shared"));
+    assert_eq!(read_both(&world, 1), both("shared"));
     assert_eq!(world.nodes[1].stats().rows, 2);
     world.check_invariants();
 }
@@ -46,12 +46,12 @@ fn an_overwritten_value_is_removed_with_its_new_owner_only() {
     world.flush();
     set(&mut world, 1, Owner::NODE, "second");
     world.flush();
-    world.down(0);
-    world.gone_at(2, 0);
+    world.mark_down(0);
+    world.mark_gone_at(2, 0);
     world.work();
-    assert_eq!(shown(&world, 2), both("second"));
-    world.down(1);
-    assert_eq!(shown(&world, 2), (None, None));
+    assert_eq!(read_both(&world, 2), both("second"));
+    world.mark_down(1);
+    assert_eq!(read_both(&world, 2), (None, None));
 }
 
 /// As in Redis, the earlier value is overwritten. Removing the ephemeral value does not restore it.
@@ -62,10 +62,10 @@ fn an_owned_value_over_a_shared_one_leaves_nothing_when_its_owner_dies() {
     world.flush();
     set(&mut world, 0, Owner::NODE, "owned");
     world.flush();
-    assert_eq!(shown(&world, 1), both("owned"));
-    world.down(0);
-    assert_eq!(shown(&world, 1), (None, None));
-    world.gone_at(1, 0);
+    assert_eq!(read_both(&world, 1), both("owned"));
+    world.mark_down(0);
+    assert_eq!(read_both(&world, 1), (None, None));
+    world.mark_gone_at(1, 0);
     world.work();
     assert_eq!(world.nodes[1].stats().rows, 0);
 }
@@ -74,12 +74,12 @@ fn an_owned_value_over_a_shared_one_leaves_nothing_when_its_owner_dies() {
 fn a_concurrent_shared_value_reappears_when_the_owner_of_the_winner_dies() {
     let mut world = World::new(2);
     set(&mut world, 1, SHARED, "shared");
-    world.pass(1);
+    world.advance(1);
     set(&mut world, 0, Owner::NODE, "owned"); // concurrent with the other write
     world.flush();
-    assert_eq!(shown(&world, 1), both("owned"), "the later write wins");
-    world.down(0);
-    assert_eq!(shown(&world, 1), both("shared"));
+    assert_eq!(read_both(&world, 1), both("owned"), "the later write wins");
+    world.mark_down(0);
+    assert_eq!(read_both(&world, 1), both("shared"));
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn ending_a_session_keeps_values_that_others_have_overwritten() {
     world.nodes[0].end_session(session, now);
     world.flush();
     for node in 0..2 {
-        assert_eq!(shown(&world, node), both("yours"));
+        assert_eq!(read_both(&world, node), both("yours"));
     }
     world.check_invariants();
 }
@@ -110,17 +110,17 @@ fn a_counter_sums_the_contributions_of_live_owners() {
     }
     world.incrby(1, "k", 10);
     world.flush();
-    assert_eq!(world.everywhere("k").as_deref(), Some("13"));
+    assert_eq!(world.get_on_all("k").as_deref(), Some("13"));
     world.nodes[0].end_session(sessions[0], now);
     world.flush();
-    assert_eq!(world.everywhere("k").as_deref(), Some("12"));
-    world.down(0);
+    assert_eq!(world.get_on_all("k").as_deref(), Some("12"));
+    world.mark_down(0);
     assert_eq!(world.get(1, "k").as_deref(), Some("10"));
     world.introduce(0, 1);
     assert_eq!(world.get(1, "k").as_deref(), Some("12"));
     assert!(world.nodes[1].replica.expire(b"k", 60, now).unwrap());
     assert_eq!(world.get(1, "k").as_deref(), Some("12"));
-    world.pass(60_000);
+    world.advance(60_000);
     assert_eq!(world.get(1, "k"), None);
 }
 

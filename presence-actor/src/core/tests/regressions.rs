@@ -5,37 +5,37 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use headcount_cluster::{GoneReason, Hlc, Origin, WallClock, WallMs, codec};
 
-use super::far::Far;
-use super::portions::SMALL;
+use super::slow_network::SlowNetwork;
+use super::small_batches::SMALL;
 use super::world::{ROUND_MS, World, member};
+use crate::batch_sizes::BatchSizes;
 use crate::core::State;
 use crate::core::peer::readiness::ReadyBy;
 use crate::dot::Owner;
 use crate::element::{ElementKey, End};
 use crate::handle::Shared;
 use crate::limits::Limits;
-use crate::portions::Portions;
 use crate::raw::Raw;
 use crate::reply::Ttl;
 use crate::wire;
-use crate::wire::{Frame, Known, Part, WireContent, WireExpiry, WireTag};
+use crate::wire::{Frame, KnownVersions, SnapshotPart, WireContent, WireExpiry, WireTag};
 
 /// Nodes without operation logs, so that every joiner needs a snapshot.
-fn forgetful(count: usize) -> World {
-    forgetful_in(count, Portions::default())
+fn without_logs(count: usize) -> World {
+    without_logs_in_batches(count, BatchSizes::default())
 }
 
-fn forgetful_in(count: usize, portions: Portions) -> World {
-    World::in_portions(count, &Limits { oplog_bytes: 0, ..Limits::default() }, portions)
+fn without_logs_in_batches(count: usize, batch_sizes: BatchSizes) -> World {
+    World::with_batch_sizes(count, &Limits { oplog_bytes: 0, ..Limits::default() }, batch_sizes)
 }
 
 /// Exchanges frames between a joiner and node 0 until the snapshot's vector is recorded but no entry has been read.
-fn until_served(world: &mut World, joiner: usize) {
+fn run_until_snapshot_starts(world: &mut World, joiner: usize) {
     let origin = world.origin(joiner);
     for _ in 0..100 {
         world.transmit(joiner, usize::MAX);
         while world.deliver(joiner, 0, false) {}
-        if world.nodes[0].peers[&origin].link.serving.is_some() {
+        if world.nodes[0].peers[&origin].link.outgoing_snapshot.is_some() {
             world.nodes[0].replica.limits = Limits::default(); // from here on it logs its writes
             return;
         }
@@ -46,13 +46,13 @@ fn until_served(world: &mut World, joiner: usize) {
 }
 
 /// A joiner removes an entry that was in a snapshot but is not covered by the snapshot's vector.
-fn joiner_removes_uncovered_row() -> (World, usize) {
-    let mut world = forgetful(2);
+fn joiner_removes_uncovered_entry() -> (World, usize) {
+    let mut world = without_logs(2);
     world.fill(0, "lobby", 10);
     world.settle();
     let joiner = world.add(member(2, 1), Limits::default());
     world.cut(1, joiner); // it loads from node 0
-    until_served(&mut world, joiner);
+    run_until_snapshot_starts(&mut world, joiner);
     world.sadd(0, "lobby", "late"); // not covered by the vector
     world.transmit(0, usize::MAX); // the chunk has "late"
     while world.deliver(0, joiner, true) {}
@@ -64,17 +64,17 @@ fn joiner_removes_uncovered_row() -> (World, usize) {
 
 #[test]
 fn an_entry_loaded_before_its_operation_stays_removed() {
-    let (mut world, joiner) = joiner_removes_uncovered_row();
+    let (mut world, joiner) = joiner_removes_uncovered_entry();
     world.link(1, joiner);
     world.settle();
-    assert!(!world.members_everywhere("lobby").contains(&"late".to_owned()));
+    assert!(!world.smembers_on_all("lobby").contains(&"late".to_owned()));
     world.assert_converged();
 }
 
 /// A snapshot that covers the removal but not the entry would leave the entry on every node that has it.
 #[test]
 fn removing_an_uncovered_entry_delays_snapshots_for_peers_that_have_it() {
-    let (mut world, joiner) = joiner_removes_uncovered_row();
+    let (mut world, joiner) = joiner_removes_uncovered_entry();
     while world.deliver(0, 1, false) {}
     assert!(world.smembers(1, "lobby").contains(&"late".to_owned()));
     let (me, from) = (world.nodes[joiner].me, world.origin(joiner));
@@ -87,17 +87,17 @@ fn removing_an_uncovered_entry_delays_snapshots_for_peers_that_have_it() {
     while world.deliver(joiner, 1, true) || world.deliver(joiner, 1, false) {}
     world.work();
     world.settle();
-    assert!(!world.members_everywhere("lobby").contains(&"late".to_owned()));
+    assert!(!world.smembers_on_all("lobby").contains(&"late".to_owned()));
     world.assert_converged();
 }
 
 #[test]
 fn a_stream_blocked_on_a_lost_operation_resumes() {
-    let (mut world, joiner) = joiner_removes_uncovered_row();
+    let (mut world, joiner) = joiner_removes_uncovered_entry();
     world.isolate(0); // the server dies: nobody else has its last operation
-    world.down(0);
-    world.gone_at(1, 0);
-    world.gone_at(joiner, 0);
+    world.mark_down(0);
+    world.mark_gone_at(1, 0);
+    world.mark_gone_at(joiner, 0);
     world.link(1, joiner);
     world.settle();
     world.set(joiner, "after", "1");
@@ -108,7 +108,7 @@ fn a_stream_blocked_on_a_lost_operation_resumes() {
 /// A DEL between two slices of a merge.
 #[test]
 fn a_del_during_a_snapshot_merge_converges() {
-    let mut world = forgetful(2);
+    let mut world = without_logs(2);
     world.fill(0, "lobby", 2_000);
     world.settle();
     let joiner = world.add(member(2, 1), Limits::default());
@@ -132,12 +132,12 @@ fn a_del_during_a_snapshot_merge_converges() {
 /// An expiry operation is applied although a snapshot has already delivered its effect.
 #[test]
 fn an_expiry_loaded_before_its_operation_is_stored_once() {
-    let mut world = forgetful(2);
+    let mut world = without_logs(2);
     world.fill(0, "lobby", 10);
     world.settle();
     let joiner = world.add(member(2, 1), Limits::default());
     world.cut(1, joiner);
-    until_served(&mut world, joiner);
+    run_until_snapshot_starts(&mut world, joiner);
     let now = world.now;
     world.nodes[0].replica.expire(b"lobby", 1_000, now).unwrap();
     world.transmit(0, usize::MAX);
@@ -152,7 +152,7 @@ fn an_expiry_loaded_before_its_operation_is_stored_once() {
 #[test]
 fn interest_survives_a_suspicion() {
     let mut world = World::new(2);
-    let _mailbox = world.hear(1, "t");
+    let _mailbox = world.subscribe(1, "t");
     world.settle();
     assert_eq!(world.nodes[0].publish(b"t", b"1").unwrap(), 1);
     let (peer, now) = (world.members[1].clone(), world.now);
@@ -163,8 +163,8 @@ fn interest_survives_a_suspicion() {
 }
 
 #[derive(Debug)]
-struct Hand(AtomicU64);
-impl WallClock for Hand {
+struct ManualClock(AtomicU64);
+impl WallClock for ManualClock {
     fn now(&self) -> WallMs {
         WallMs(self.0.load(Ordering::Relaxed))
     }
@@ -178,8 +178,8 @@ fn an_expired_key_stays_hidden_while_its_removal_is_awaited() {
     world.nodes[0].replica.set(Owner::SHARED, b"k", b"v", Some(5), now).unwrap();
     world.flush();
     let state = world.nodes.pop().unwrap(); // node 1 continues alone
-    let clock = Arc::new(Hand(AtomicU64::new(now.0)));
-    let shared = Shared::attended(state, Arc::clone(&clock) as Arc<dyn WallClock>);
+    let clock = Arc::new(ManualClock(AtomicU64::new(now.0)));
+    let shared = Shared::with_actor(state, Arc::clone(&clock) as Arc<dyn WallClock>);
     let get = || shared.read(|state, now| state.get(b"k", now).unwrap());
     assert!(get().is_some());
     clock.0.store(now.0 + 6_000, Ordering::Relaxed);
@@ -196,12 +196,12 @@ fn a_partly_deleted_counter_is_not_resurrected_by_a_node_that_was_gone() {
     world.settle();
     world.incrby(1, "other", 1);
     world.settle();
-    world.down(0);
+    world.mark_down(0);
     world.incrby(0, "n", 1); // unseen by node 1
-    world.gone_at(1, 0);
+    world.mark_gone_at(1, 0);
     world.del(1, "n");
     for _ in 0..5 {
-        world.pass(200);
+        world.advance(200);
         world.gossip(1);
         world.work();
     }
@@ -216,41 +216,41 @@ fn a_partly_deleted_counter_is_not_resurrected_by_a_node_that_was_gone() {
         world.flush();
     });
     world.settle();
-    assert_eq!(world.everywhere("n").as_deref(), Some("1"));
+    assert_eq!(world.get_on_all("n").as_deref(), Some("1"));
     world.assert_converged();
 }
 
 /// A restarted node, which may have run alone before it met the helper, deletes a counter. An absent node has seen more
 /// increments, possibly its own. Returns the cluster after that node has returned and loaded a snapshot from the
 /// restarted one.
-fn erased_by_who_never_met_who_knows_more(counts: bool, goes_on_alone: bool) -> World {
-    let mut world = World::with(3, &Limits { oplog_bytes: 0, ..Limits::default() });
-    let (starter, helper, away) = (0, 1, 2);
-    let author = if counts { away } else { starter };
+fn delete_counter_after_restart(absent_increments: bool, starts_alone: bool) -> World {
+    let mut world = World::with_limits(3, &Limits { oplog_bytes: 0, ..Limits::default() });
+    let (restarted, helper, absent) = (0, 1, 2);
+    let author = if absent_increments { absent } else { restarted };
     world.incrby(author, "n", 18);
     world.settle();
     world.cut(helper, author);
-    world.cut(helper, away);
+    world.cut(helper, absent);
     world.incrby(author, "n", -5); // unseen by the helper
     world.flush();
-    world.down(away);
-    let old = world.members[starter].clone();
+    world.mark_down(absent);
+    let old = world.members[restarted].clone();
     world.nodes[helper].handle_member_gone(&old, GoneReason::Superseded, world.now);
-    if goes_on_alone {
-        world.restart_knowing(starter, &[]);
-        world.nodes[starter].handle_alone(vec![]);
-        world.introduce(starter, helper);
+    if starts_alone {
+        world.restart_with_peers(restarted, &[]);
+        world.nodes[restarted].handle_alone(vec![]);
+        world.introduce(restarted, helper);
     } else {
-        world.restart_knowing(starter, &[helper]);
+        world.restart_with_peers(restarted, &[helper]);
     }
-    world.rounds(10);
-    assert_eq!(world.get(starter, "n").as_deref(), Some("18"));
-    world.del(starter, "n");
-    world.rounds(10);
-    world.nodes[away].handle_member_gone(&old, GoneReason::Superseded, world.now);
-    world.introduce(away, starter);
-    world.rounds(10);
-    world.introduce(away, helper);
+    world.run_rounds(10);
+    assert_eq!(world.get(restarted, "n").as_deref(), Some("18"));
+    world.del(restarted, "n");
+    world.run_rounds(10);
+    world.nodes[absent].handle_member_gone(&old, GoneReason::Superseded, world.now);
+    world.introduce(absent, restarted);
+    world.run_rounds(10);
+    world.introduce(absent, helper);
     world.settle();
     world
 }
@@ -259,10 +259,10 @@ fn erased_by_who_never_met_who_knows_more(counts: bool, goes_on_alone: bool) -> 
 /// has never met may return with further increments.
 #[test]
 fn a_counter_tombstone_is_kept_for_nodes_that_the_deleter_never_met() {
-    for (counts, goes_on_alone) in [(true, false), (true, true), (false, false)] {
-        let world = erased_by_who_never_met_who_knows_more(counts, goes_on_alone);
-        let story = format!("who is away counted: {counts}; who erased went on alone: {goes_on_alone}");
-        assert_eq!(world.everywhere("n").as_deref(), Some("-5"), "{story}");
+    for (absent_increments, starts_alone) in [(true, false), (true, true), (false, false)] {
+        let world = delete_counter_after_restart(absent_increments, starts_alone);
+        let scenario = format!("who is away counted: {absent_increments}; who erased went on alone: {starts_alone}");
+        assert_eq!(world.get_on_all("n").as_deref(), Some("-5"), "{scenario}");
         world.assert_converged();
     }
 }
@@ -278,13 +278,13 @@ fn a_key_emptied_by_two_concurrent_removals_loses_its_deadline() {
     world.srem(0, "lobby", "alice");
     world.srem(1, "lobby", "bob");
     world.settle();
-    assert!(world.members_everywhere("lobby").is_empty());
+    assert!(world.smembers_on_all("lobby").is_empty());
     world.sadd(1, "lobby", "carol");
     let now = world.now;
     assert_eq!(world.nodes[1].ttl(b"lobby", now).unwrap(), Ttl::Never);
-    world.pass(200_000);
+    world.advance(200_000);
     world.settle();
-    assert_eq!(world.members_everywhere("lobby"), ["carol"]);
+    assert_eq!(world.smembers_on_all("lobby"), ["carol"]);
 }
 
 #[test]
@@ -304,8 +304,8 @@ fn a_leaving_node_that_reincarnates_does_not_restore_its_owned_entries() {
     let mut world = World::new(2);
     world.sadd_as(Owner::NODE, 0, "lobby", "alice");
     world.flush();
-    world.down(0);
-    world.gone_at(1, 0);
+    world.mark_down(0);
+    world.mark_gone_at(1, 0);
     world.sadd(0, "chat", "hello"); // unseen by node 1
     world.nodes[0].close();
     world.reincarnate(0);
@@ -320,8 +320,8 @@ fn confirmations_of_an_old_origin_do_not_prune_the_log_of_the_new_one() {
     let mut world = World::new(2);
     world.fill(0, "lobby", 100);
     world.settle();
-    world.down(0);
-    world.gone_at(1, 0);
+    world.mark_down(0);
+    world.mark_gone_at(1, 0);
     world.members[0] = member(0, 2);
     let (me, now) = (world.members[0].clone(), world.now);
     world.nodes[0].handle_reincarnated(&me, now);
@@ -335,7 +335,7 @@ fn confirmations_of_an_old_origin_do_not_prune_the_log_of_the_new_one() {
 #[test]
 fn a_vector_with_the_maximum_sequence_number_does_not_panic() {
     let hello = |origin: Origin| {
-        let known = Known { vector: vec![(origin, u64::MAX)], ..Known::default() };
+        let known = KnownVersions { vector: vec![(origin, u64::MAX)], ..KnownVersions::default() };
         Frame::Hello { known, ready: true, gone: vec![], up: vec![], absent: vec![] }
     };
     for frame in [
@@ -376,13 +376,13 @@ fn expired_keys_of_an_absent_node_are_not_rescanned_at_every_tick() {
         world.nodes[0].replica.set(Owner::SHARED, format!("k{n}").as_bytes(), b"v", Some(1), now).unwrap();
     }
     world.flush();
-    world.down(0);
+    world.mark_down(0);
     world.now = now.plus_ms(2_000);
     let now = world.now;
     while world.nodes[1].work(now) {}
     assert_eq!(world.get(1, "k7"), None);
     assert!(!world.nodes[1].keyspace.deadlines.is_due(now), "nothing is due until the membership changes");
-    world.gone_at(1, 0);
+    world.mark_gone_at(1, 0);
     while world.nodes[1].work(now) {}
     assert_eq!(world.nodes[1].stats().rows, 0, "now it is this node's task");
 }
@@ -436,10 +436,10 @@ fn nodes_that_start_together_get_ready_without_a_seed_that_dies() {
         if dies {
             let (seed, now) = (world.members[3].clone(), world.now);
             (1..3).for_each(|node| world.nodes[node].handle_member_up(&seed, now));
-            world.down(3);
+            world.mark_down(3);
         }
         (1..3).for_each(|node| world.nodes[node].handle_seeds_tried(2));
-        world.rounds(50);
+        world.run_rounds(50);
         assert!((1..3).all(|node| world.nodes[node].ready().is_some()), "dies {dies}");
     }
 }
@@ -467,10 +467,10 @@ fn an_orphaned_deadline_is_never_removed_before_its_data() {
     world.transmit(0, usize::MAX);
     while world.deliver(0, 1, false) {
         world.nodes[1].work(now);
-        let is_eternal = |key: &&String| world.nodes[1].ttl(key.as_bytes(), now) == Ok(Ttl::Never);
-        assert_eq!(keys.iter().find(is_eternal), None);
+        let has_no_expiry = |key: &&String| world.nodes[1].ttl(key.as_bytes(), now) == Ok(Ttl::Never);
+        assert_eq!(keys.iter().find(has_no_expiry), None);
     }
-    world.rounds(20);
+    world.run_rounds(20);
     assert!(keys.iter().all(|key| world.nodes[1].ttl(key.as_bytes(), now) == Ok(Ttl::Missing)));
 }
 
@@ -481,13 +481,13 @@ fn seeds_that_start_together_wait_for_running_nodes_to_find_them() {
     let mut world = World::new(1);
     world.set(0, "lock", "held");
     for index in 1..3 {
-        world.add_knowing(member(index, 1), Limits::default(), &(1..index).collect::<Vec<_>>());
+        world.add_with_peers(member(index, 1), Limits::default(), &(1..index).collect::<Vec<_>>());
     }
-    world.rounds(5);
+    world.run_rounds(5);
     assert!((1..3).all(|node| world.nodes[node].ready().is_none()), "another node may be running");
     world.introduce(0, 2);
     world.introduce(0, 1);
-    world.rounds(20);
+    world.run_rounds(20);
     for node in 1..3 {
         assert!(matches!(world.nodes[node].ready(), Some(ReadyBy::Synchronised { .. })), "n{node}");
         assert_eq!(world.get(node, "lock").as_deref(), Some("held"));
@@ -497,19 +497,19 @@ fn seeds_that_start_together_wait_for_running_nodes_to_find_them() {
 /// Each reply arrives after the next request, so a reply to an earlier request must count too.
 #[test]
 fn a_joiner_is_served_when_replies_take_longer_than_its_retry_interval() {
-    let mut far = Far::new(forgetful(1), 3);
-    far.world.set(0, "k", "v");
-    let joiner = far.world.add(member(1, 1), Limits::default());
-    far.rounds(100);
-    assert!(far.world.nodes[joiner].ready().is_some());
-    assert_eq!(far.world.get(joiner, "k").as_deref(), Some("v"));
+    let mut network = SlowNetwork::new(without_logs(1), 3);
+    network.world.set(0, "k", "v");
+    let joiner = network.world.add(member(1, 1), Limits::default());
+    network.run_rounds(100);
+    assert!(network.world.nodes[joiner].ready().is_some());
+    assert_eq!(network.world.get(joiner, "k").as_deref(), Some("v"));
 }
 
 #[test]
 fn a_snapshot_that_nobody_serves_does_not_stop_repair() {
     let mut world = World::new(3);
     let (from, now) = (world.origin(1), world.now);
-    world.nodes[0].handle_frame(from, &wire::encode(&Frame::BeyondLog { number: u64::MAX }).into(), now).unwrap();
+    world.nodes[0].handle_frame(from, &wire::encode(&Frame::LogTruncated { number: u64::MAX }).into(), now).unwrap();
     while world.nodes[0].poll_stream(from).is_some() {} // the request is lost in a server that never answers
     world.cut(0, 2);
     world.set(2, "k", "v");
@@ -540,13 +540,13 @@ fn a_new_origin_is_not_flushed_because_the_old_was_confirmed() {
     let (me, now) = (world.members[0].clone(), world.now);
     world.nodes[0].handle_reincarnated(&me, now);
     world.set(0, "k", "v");
-    assert_eq!(world.nodes[0].unconfirmed(), 1, "nobody has it");
+    assert_eq!(world.nodes[0].unacked_ops(), 1, "nobody has it");
 }
 
 #[test]
 fn a_counter_tombstone_is_kept_while_a_snapshot_is_in_flight() {
     let limits = Limits { oplog_bytes: 0, ..Limits::default() };
-    let mut world = World::with(2, &limits);
+    let mut world = World::with_limits(2, &limits);
     world.incrby(0, "n", 5);
     world.settle();
     world.cut(0, 1);
@@ -571,12 +571,12 @@ fn a_counter_tombstone_is_kept_while_a_snapshot_is_in_flight() {
     while world.deliver(0, 1, true) {}
     world.work();
     world.settle();
-    assert_eq!(world.everywhere("n").as_deref(), Some("1"));
+    assert_eq!(world.get_on_all("n").as_deref(), Some("1"));
     world.assert_converged();
 }
 #[test]
 fn a_snapshot_chunk_fits_a_frame() {
-    let mut world = forgetful(5);
+    let mut world = without_logs(5);
     (0..5).for_each(|node| world.isolate(node));
     let (big, now) = (vec![b'v'; 1 << 20], world.now);
     for node in 0..5 {
@@ -588,7 +588,7 @@ fn a_snapshot_chunk_fits_a_frame() {
     world.settle();
     let joiner = world.add(member(5, 1), Limits::default());
     (1..5).for_each(|node| world.cut(node, joiner));
-    until_served(&mut world, joiner);
+    run_until_snapshot_starts(&mut world, joiner);
     let to = world.origin(joiner);
     while let Some(frame) = world.nodes[0].poll_bulk(to) {
         assert!(frame.len() < 4 << 20, "a chunk of {} bytes", frame.len());
@@ -602,19 +602,19 @@ fn entries_of_many_sessions_are_dropped_in_slices() {
         world.sadd_as(Owner::session(n), 0, "lobby", &n.to_string());
     }
     world.flush();
-    world.down(0);
-    world.gone_at(1, 0);
+    world.mark_down(0);
+    world.mark_gone_at(1, 0);
     let now = world.now;
     let before = world.nodes[1].stats().rows;
     assert!(world.nodes[1].work(now), "there is more to do");
     let dropped = before - world.nodes[1].stats().rows;
-    assert!((1..=crate::limits::SLICE_ROWS).contains(&dropped), "{dropped} entries in a slice");
+    assert!((1..=crate::limits::SLICE_ENTRIES).contains(&dropped), "{dropped} entries in a slice");
     while world.nodes[1].work(now) {}
     assert_eq!(world.nodes[1].stats().rows, 0);
 }
 
 /// Moves frames between two nodes until the first has all chunks of a snapshot of the second, and merges none of them.
-fn until_merging(world: &mut World, node: usize, server: usize) {
+fn run_until_merging(world: &mut World, node: usize, server: usize) {
     for _ in 0..20 {
         world.gossip(node);
         for _ in 0..5 {
@@ -625,7 +625,7 @@ fn until_merging(world: &mut World, node: usize, server: usize) {
                 || world.deliver(server, node, true)
             {}
         }
-        if world.nodes[node].loading.is_merging() {
+        if world.nodes[node].snapshot_loader.is_merging() {
             return;
         }
     }
@@ -646,8 +646,8 @@ fn write_all_kinds(world: &mut World, node: usize) {
 
 /// Node 1 merges a snapshot from node 0, which covers node 2's writes of all types and their removal. The writes reach
 /// node 1 after `slices` slices. Returns whether the merge was still in progress then.
-fn writes_come_late(slices: usize, portions: Portions) -> bool {
-    let mut world = forgetful_in(3, portions);
+fn deliver_writes_during_merge(slices: usize, batch_sizes: BatchSizes) -> bool {
+    let mut world = without_logs_in_batches(3, batch_sizes);
     world.cut(0, 1);
     (0..20).for_each(|n| world.set(0, &format!("other {n}"), "v"));
     world.flush();
@@ -661,12 +661,12 @@ fn writes_come_late(slices: usize, portions: Portions) -> bool {
     while world.deliver(2, 0, false) {}
     world.gossip(0); // prunes its log
     world.link(0, 1);
-    until_merging(&mut world, 1, 0);
+    run_until_merging(&mut world, 1, 0);
     let now = world.now;
     for _ in 0..slices {
         world.nodes[1].work(now);
     }
-    let merges = world.nodes[1].loading.is_under_way();
+    let was_merging = world.nodes[1].snapshot_loader.is_active();
     for _ in 0..frames {
         assert!(world.deliver(2, 1, false));
     }
@@ -675,16 +675,16 @@ fn writes_come_late(slices: usize, portions: Portions) -> bool {
     world.check_invariants();
     assert_eq!(world.nodes[1].stats().keys, 20, "after {slices} slices");
     world.assert_converged();
-    merges
+    was_merging
 }
 
 /// An operation that the snapshot covers is applied where the sweep has already passed. When the vectors are joined,
 /// its removal counts as known.
 #[test]
 fn a_removed_entry_is_not_resurrected_behind_the_sweep() {
-    for swept_again_bytes in [SMALL.swept_again_bytes, Portions::default().swept_again_bytes] {
-        let portions = Portions { swept_again_bytes, ..SMALL };
-        let slices = (0..200).take_while(|slices| writes_come_late(*slices, portions)).count();
+    for resweep_bytes in [SMALL.resweep_bytes, BatchSizes::default().resweep_bytes] {
+        let batch_sizes = BatchSizes { resweep_bytes, ..SMALL };
+        let slices = (0..200).take_while(|slices| deliver_writes_during_merge(*slices, batch_sizes)).count();
         assert!((10..200).contains(&slices), "{slices} slices with something to do in between");
     }
 }
@@ -693,13 +693,13 @@ fn a_removed_entry_is_not_resurrected_behind_the_sweep() {
 /// the new origin.
 #[test]
 fn a_replayed_removal_keeps_the_writes_of_a_new_incarnation() {
-    let mut world = forgetful_in(3, SMALL);
+    let mut world = without_logs_in_batches(3, SMALL);
     world.isolate(1);
     world.fill(1, "the old stream is long", 20);
     (0..20).for_each(|n| world.set(0, &format!("k{n}"), "v"));
     world.gossip(0);
     world.link(0, 1);
-    until_merging(&mut world, 1, 0);
+    run_until_merging(&mut world, 1, 0);
     let now = world.now;
     let found = std::iter::from_fn(|| {
         assert!(world.nodes[1].work(now), "the merge is still in progress");
@@ -708,7 +708,7 @@ fn a_replayed_removal_keeps_the_writes_of_a_new_incarnation() {
     let key = found.flatten().next().unwrap();
     world.del(1, &key);
     for other in [0, 2] {
-        world.gone_at(other, 1);
+        world.mark_gone_at(other, 1);
     }
     world.reincarnate(1);
     world.set(1, &key, "written anew");
@@ -719,7 +719,7 @@ fn a_replayed_removal_keeps_the_writes_of_a_new_incarnation() {
     }
     world.settle();
     world.check_invariants();
-    assert_eq!(world.everywhere(&key).as_deref(), Some("written anew"));
+    assert_eq!(world.get_on_all(&key).as_deref(), Some("written anew"));
 }
 
 /// The second element replaces the first, so the first must be removed from the indexes.
@@ -727,15 +727,18 @@ fn a_replayed_removal_keeps_the_writes_of_a_new_incarnation() {
 fn a_duplicate_element_in_a_snapshot_does_not_corrupt_the_indexes() {
     for (first, second) in [(Owner::SHARED, Owner::SHARED), (Owner::SHARED, Owner::NODE), (Owner::NODE, Owner::SHARED)]
     {
-        let mut world = forgetful(2);
+        let mut world = without_logs(2);
         let (from, now) = (world.origin(0), world.now);
         world.nodes[1].request_snapshot(from);
-        let id = world.nodes[1].loading.last_id();
+        let id = world.nodes[1].snapshot_loader.last_id();
         let name = ElementKey { position: 1, stamp: Hlc::default(), origin: from, seq: 9, index: 0 };
         let long = [7_u8; 1000];
-        let parts =
-            [Part::Key(Raw(b"l")), Part::Element(name, first, Raw(b"short")), Part::Element(name, second, Raw(&long))];
-        let last = Some(Known { vector: vec![(from, 9)], ..Known::default() });
+        let parts = [
+            SnapshotPart::Key(Raw(b"l")),
+            SnapshotPart::Element(name, first, Raw(b"short")),
+            SnapshotPart::Element(name, second, Raw(&long)),
+        ];
+        let last = Some(KnownVersions { vector: vec![(from, 9)], ..KnownVersions::default() });
         let mut frame = wire::encode(&Frame::Snapshot { id, parts: 3, last });
         for part in &parts {
             codec::append(part, &mut frame);
@@ -751,37 +754,37 @@ fn a_duplicate_element_in_a_snapshot_does_not_corrupt_the_indexes() {
 /// Each list element counts as an entry, so that a long list is not dropped in one slice.
 #[test]
 fn an_owned_list_is_dropped_in_slices() {
-    let mut world = World::in_portions(2, &Limits::default(), SMALL);
+    let mut world = World::with_batch_sizes(2, &Limits::default(), SMALL);
     let now = world.now;
     for n in 0..30_u8 {
         let owner = if n % 2 == 0 { Owner::NODE } else { Owner::SHARED };
         world.nodes[0].replica.push(owner, End::Right, b"l", &[&[n]], now).unwrap();
     }
     world.flush();
-    world.gone_at(1, 0);
-    let mut rows = vec![world.nodes[1].stats().rows];
+    world.mark_gone_at(1, 0);
+    let mut entry_counts = vec![world.nodes[1].stats().rows];
     let mut more = true;
     while more {
         more = world.nodes[1].work(now);
-        rows.push(world.nodes[1].stats().rows);
+        entry_counts.push(world.nodes[1].stats().rows);
         world.nodes[1].check_invariants();
     }
-    assert!(rows.windows(2).all(|pair| pair[0] - pair[1] <= SMALL.slice_rows), "{rows:?}");
+    assert!(entry_counts.windows(2).all(|pair| pair[0] - pair[1] <= SMALL.slice_entries), "{entry_counts:?}");
     assert_eq!(world.nodes[1].llen(b"l", now), Ok(15), "shared elements remain");
 }
 
 /// No operation of this node covers such an entry, so its removal would be written in an endless loop.
 #[test]
 fn a_snapshot_entry_falsely_attributed_to_this_node_is_ignored() {
-    let mut world = forgetful(2);
+    let mut world = without_logs(2);
     let (me, from, now) = (world.origin(1), world.origin(0), world.now);
     world.nodes[1].request_snapshot(from);
-    let id = world.nodes[1].loading.last_id();
+    let id = world.nodes[1].snapshot_loader.last_id();
     let tag = WireTag { origin: me, owner: Owner::SHARED, seq: 1 << 40, stamp: Hlc::default() };
     let content = WireContent::Value { value: Raw(b"v"), expiry: WireExpiry::At(WallMs(1)) };
-    let last = Some(Known { vector: vec![(from, 1)], ..Known::default() });
+    let last = Some(KnownVersions { vector: vec![(from, 1)], ..KnownVersions::default() });
     let mut frame = wire::encode(&Frame::Snapshot { id, parts: 2, last });
-    for part in [Part::Key(Raw(b"k")), Part::String(tag, content)] {
+    for part in [SnapshotPart::Key(Raw(b"k")), SnapshotPart::String(tag, content)] {
         codec::append(&part, &mut frame);
     }
     world.nodes[1].handle_frame(from, &frame.into(), now).unwrap();
@@ -792,12 +795,12 @@ fn a_snapshot_entry_falsely_attributed_to_this_node_is_ignored() {
 
 /// Asserts that a joiner does not time out a node that it has not met when its clock jumps ahead by these multiples of
 /// the grace period.
-fn set_ahead_it_gives_up_nobody(times: impl IntoIterator<Item = u64>) {
+fn assert_clock_jumps_time_out_no_peer(times: impl IntoIterator<Item = u64>) {
     let mut world = World::new(2);
     world.sadd_as(Owner::NODE, 1, "lobby", "bob");
     world.settle();
-    let joiner = world.add_knowing(member(2, 1), Limits::default(), &[0]);
-    world.rounds(5);
+    let joiner = world.add_with_peers(member(2, 1), Limits::default(), &[0]);
+    world.run_rounds(5);
     assert!(world.nodes[joiner].origins.find(world.origin(1)).is_some(), "the origin is known, but was never met");
     let grace_ms = Limits::default().grace.as_millis() as u64;
     for times in times {
@@ -807,40 +810,40 @@ fn set_ahead_it_gives_up_nobody(times: impl IntoIterator<Item = u64>) {
     world.settle();
     world.introduce(joiner, 1);
     world.settle();
-    assert_eq!(world.members_everywhere("lobby"), ["bob"]);
+    assert_eq!(world.smembers_on_all("lobby"), ["bob"]);
 }
 
 /// A joiner's clock jumps ahead by more than the grace period. It must not time out a node that it has not met yet, or
 /// the whole cluster loses that node's ephemeral entries.
 #[test]
 fn a_clock_jump_times_out_no_peer() {
-    set_ahead_it_gives_up_nobody([10]);
+    assert_clock_jumps_time_out_no_peer([10]);
 }
 
 /// Repeated jumps must not add up to the grace period either.
 #[test]
 fn repeated_clock_jumps_time_out_no_peer() {
-    set_ahead_it_gives_up_nobody(1..=20);
+    assert_clock_jumps_time_out_no_peer(1..=20);
 }
 
 /// A node that is not ready leaves an expired key to its home. Once it is ready, it may be that home itself.
 #[test]
 fn a_home_removes_keys_that_expired_before_it_was_ready() {
-    let mut world = forgetful_in(2, SMALL);
+    let mut world = without_logs_in_batches(2, SMALL);
     for key in 0..20 {
         world.nodes[1].replica.set(Owner::SHARED, format!("k{key}").as_bytes(), b"v", Some(100), world.now).unwrap();
     }
     world.settle();
     world.isolate(1);
-    let (leaver, right) = (world.members[1].clone(), world.now);
-    world.nodes[0].handle_member_gone(&leaver, GoneReason::Left, right);
-    let joiner = world.add_knowing(member(2, 1), Limits::default(), &[0]);
-    until_merging(&mut world, joiner, 0);
+    let (leaver, true_time) = (world.members[1].clone(), world.now);
+    world.nodes[0].handle_member_gone(&leaver, GoneReason::Left, true_time);
+    let joiner = world.add_with_peers(member(2, 1), Limits::default(), &[0]);
+    run_until_merging(&mut world, joiner, 0);
     // By its clock all keys have already expired.
-    let fast = right.plus_ms(200_000);
+    let fast = true_time.plus_ms(200_000);
     while world.nodes[joiner].work(fast) {}
-    world.rounds(5);
+    world.run_rounds(5);
     world.now = fast;
-    world.rest();
+    world.settle_and_prune();
     assert_eq!([0, joiner].map(|node| world.nodes[node].stats().keys), [0, 0]);
 }

@@ -7,17 +7,17 @@ use std::task::{Context, Poll, Waker};
 use super::world::{World, member};
 use crate::dot::Owner;
 use crate::element::End;
-use crate::limits::{Limits, SLICE_ROWS};
+use crate::limits::{Limits, SLICE_ENTRIES};
 use crate::pubsub::Event;
-use crate::pubsub::interest::Kind;
-use crate::pubsub::topics::Family;
-use crate::store::walk::Cursor;
+use crate::pubsub::interest::SubscriptionKind;
+use crate::pubsub::topics::HandleId;
+use crate::store::scan::ScanCursor;
 
-const MANY: usize = 10 * SLICE_ROWS;
+const MANY_ENTRIES: usize = 10 * SLICE_ENTRIES;
 
 /// Nodes without operation logs, so that every joiner needs a snapshot.
-fn forgetful(count: usize) -> World {
-    World::with(count, &Limits { oplog_bytes: 0, ..Limits::default() })
+fn without_logs(count: usize) -> World {
+    World::with_limits(count, &Limits { oplog_bytes: 0, ..Limits::default() })
 }
 
 /// Exchanges frames between two nodes until none is in flight, without running background work.
@@ -48,19 +48,19 @@ fn work_by_slice(world: &mut World, node: usize) -> Vec<usize> {
 #[test]
 fn a_frame_of_many_operations_is_applied_and_confirmed_in_slices() {
     let mut world = World::new(2);
-    world.fill(0, "lobby", MANY);
+    world.fill(0, "lobby", MANY_ENTRIES);
     world.transmit(0, 1);
     assert!(world.deliver(0, 1, false));
     let (now, from) = (world.now, world.origin(0));
     let mut slices = 1;
     loop {
         let node = &world.nodes[1];
-        assert!((slices - 1) * SLICE_ROWS < node.stats().rows && node.stats().rows <= slices * SLICE_ROWS);
-        assert_eq!(node.peers[&from].link.confirming.owed, Some(node.origins.applied(from)), "confirms what is applied");
-        if !world.nodes[1].has_rest() {
+        assert!((slices - 1) * SLICE_ENTRIES < node.stats().rows && node.stats().rows <= slices * SLICE_ENTRIES);
+        assert_eq!(node.peers[&from].link.acks.pending, Some(node.origins.applied(from)), "confirms what is applied");
+        if !world.nodes[1].has_backlog() {
             break;
         }
-        world.nodes[1].handle_rest(now).unwrap();
+        world.nodes[1].handle_backlog(now).unwrap();
         slices += 1;
     }
     assert!(slices > 3, "{slices} slices of one frame");
@@ -69,50 +69,51 @@ fn a_frame_of_many_operations_is_applied_and_confirmed_in_slices() {
 #[test]
 fn a_message_does_not_overtake_the_rest_of_a_frame() {
     let mut world = World::new(2);
-    let (_, mailbox, _) = world.nodes[1].subscribe(Kind::Topic, b"done", Family(9), Owner::SHARED).unwrap();
+    let (_, mailbox, _) =
+        world.nodes[1].subscribe(SubscriptionKind::Topic, b"done", HandleId(9), Owner::SHARED).unwrap();
     world.flush();
-    world.fill(0, "lobby", 3 * SLICE_ROWS);
+    world.fill(0, "lobby", 3 * SLICE_ENTRIES);
     world.nodes[0].publish(b"done", b"all are in").unwrap();
     world.transmit(0, usize::MAX);
     assert!(world.deliver(0, 1, false));
-    assert!(world.nodes[1].has_rest());
+    assert!(world.nodes[1].has_backlog());
     let mut context = Context::from_waker(Waker::noop());
     while !matches!(mailbox.poll_next(&mut context), Poll::Ready(Some(Event::Message { .. }))) {
         assert!(world.deliver(0, 1, false), "the message is on its way");
     }
-    assert_eq!(world.nodes[1].scard(b"lobby", world.now), Ok(3 * SLICE_ROWS));
+    assert_eq!(world.nodes[1].scard(b"lobby", world.now), Ok(3 * SLICE_ENTRIES));
 }
 
 #[test]
 fn a_snapshot_of_one_large_key_is_merged_in_slices() {
-    let mut world = forgetful(2);
-    world.fill(0, "lobby", MANY);
+    let mut world = without_logs(2);
+    world.fill(0, "lobby", MANY_ENTRIES);
     world.settle();
     let joiner = world.add(member(2, 1), Limits::default());
     world.cut(1, joiner);
     exchange(&mut world, 0, joiner);
     let changes = work_by_slice(&mut world, joiner);
-    assert_eq!(changes.iter().sum::<usize>(), MANY);
-    assert!(changes.iter().all(|rows| *rows <= SLICE_ROWS), "{changes:?}");
+    assert_eq!(changes.iter().sum::<usize>(), MANY_ENTRIES);
+    assert!(changes.iter().all(|entries| *entries <= SLICE_ENTRIES), "{changes:?}");
 }
 
 #[test]
 fn a_large_key_that_a_snapshot_lacks_is_swept_in_slices() {
-    let mut world = forgetful(2);
-    world.fill(0, "lobby", MANY);
+    let mut world = without_logs(2);
+    world.fill(0, "lobby", MANY_ENTRIES);
     world.settle();
     world.cut(0, 1);
     world.del(0, "lobby");
-    world.rest();
+    world.settle_and_prune();
     world.link(0, 1);
-    while !world.nodes[1].loading.is_merging() {
+    while !world.nodes[1].snapshot_loader.is_merging() {
         exchange(&mut world, 0, 1);
         world.gossip(0);
         world.gossip(1);
     }
     let changes = work_by_slice(&mut world, 1);
-    assert_eq!(changes.iter().sum::<usize>(), MANY);
-    assert!(changes.iter().all(|rows| *rows <= SLICE_ROWS), "{changes:?}");
+    assert_eq!(changes.iter().sum::<usize>(), MANY_ENTRIES);
+    assert!(changes.iter().all(|entries| *entries <= SLICE_ENTRIES), "{changes:?}");
 }
 
 /// The data has a key of each type, a deadline, a key with several types, and concurrent values from three nodes.
@@ -139,19 +140,19 @@ fn an_incremental_walk_visits_the_same_pieces_as_a_full_walk() {
     world.settle();
     let keyspace = &world.nodes[0].keyspace;
     let mut at_once = Vec::new();
-    keyspace.walk(&mut Cursor::default(), |key, piece| {
+    keyspace.scan(&mut ScanCursor::default(), |key, piece| {
         at_once.push(format!("{key:?} {piece:?}"));
         std::ops::ControlFlow::Continue(())
     });
-    let (mut one_by_one, mut cursor) = (Vec::new(), Cursor::default());
+    let (mut one_by_one, mut cursor) = (Vec::new(), ScanCursor::default());
     while !cursor.is_at_end() {
-        keyspace.walk(&mut cursor, |key, piece| {
+        keyspace.scan(&mut cursor, |key, piece| {
             one_by_one.push(format!("{key:?} {piece:?}"));
             std::ops::ControlFlow::Break(())
         });
     }
     assert_eq!(one_by_one, at_once);
     assert_eq!(at_once.iter().collect::<BTreeSet<_>>().len(), at_once.len(), "none twice");
-    let rows: usize = at_once.iter().filter(|piece| piece.contains("String(")).count();
-    assert_eq!(rows, 3, "all three values of one string");
+    let entries: usize = at_once.iter().filter(|piece| piece.contains("String(")).count();
+    assert_eq!(entries, 3, "all three values of one string");
 }

@@ -17,7 +17,7 @@ pub(super) fn count_and_delete(world: &mut World) {
         count_players(world, week % 2, &key, 30);
         world.flush();
         world.del(0, &key);
-        world.rounds(4);
+        world.run_rounds(4);
     }
 }
 
@@ -30,10 +30,10 @@ fn count_players(world: &mut World, node: usize, key: &str, players: usize) {
 
 /// Node 2 has counted to 1000, and added 1 after it was cut off. Node 0 has deleted the 1000.
 pub(super) fn deleted_in_a_partition(limits: &Limits) -> World {
-    let mut world = World::with(3, limits);
+    let mut world = World::with_limits(3, limits);
     world.incrby(2, "gold", 1000);
     world.settle();
-    world.down(2);
+    world.mark_down(2);
     world.incrby(2, "gold", 1);
     world.del(0, "gold");
     world.flush();
@@ -52,7 +52,7 @@ pub(super) fn heal(world: &mut World) {
     world.settle();
 }
 
-fn tombstones(world: &World) -> Vec<usize> {
+fn tombstone_counts(world: &World) -> Vec<usize> {
     world.nodes.iter().map(|node| node.stats().counter_tombstones).collect()
 }
 
@@ -61,16 +61,16 @@ fn only_the_tombstones_of_the_absent_node_are_kept_during_a_partition() {
     for has_timed_out in [false, true] {
         let mut world = deleted_in_a_partition(&limits());
         if has_timed_out {
-            (0..2).for_each(|node| world.gone_at(node, 2));
+            (0..2).for_each(|node| world.mark_gone_at(node, 2));
         }
         count_and_delete(&mut world);
-        world.rounds(10);
-        assert_eq!(tombstones(&world), [1, 1, 0]);
+        world.run_rounds(10);
+        assert_eq!(tombstone_counts(&world), [1, 1, 0]);
         if has_timed_out {
             world.reincarnate(2);
         }
         heal(&mut world);
-        assert_eq!(world.everywhere("gold").unwrap(), "1");
+        assert_eq!(world.get_on_all("gold").unwrap(), "1");
         world.assert_converged();
     }
 }
@@ -79,8 +79,8 @@ fn only_the_tombstones_of_the_absent_node_are_kept_during_a_partition() {
 fn tombstones_are_dropped_when_the_absent_node_has_seen_the_deletion() {
     let mut world = deleted_in_a_partition(&limits());
     heal(&mut world);
-    world.rounds(30);
-    assert_eq!(tombstones(&world), [0, 0, 0]);
+    world.run_rounds(30);
+    assert_eq!(tombstone_counts(&world), [0, 0, 0]);
 }
 
 #[test]
@@ -97,20 +97,20 @@ fn a_tombstone_outlives_a_confirmation_that_overtakes_the_last_increment() {
     world.transmit(1, usize::MAX);
     while world.get(0, "gold").is_none() {
         world.gossip(0);
-        assert_eq!(tombstones(&world), [1, 0]);
+        assert_eq!(tombstone_counts(&world), [1, 0]);
         assert!(world.deliver(1, 0, false));
     }
 }
 
 #[test]
 fn tombstones_beyond_the_cap_are_evicted_with_a_warning() {
-    let mut world = World::with(2, &limits());
+    let mut world = World::with_limits(2, &limits());
     count_players(&mut world, 1, "week", 300);
     world.settle();
-    world.down(1);
+    world.mark_down(1);
     world.del(0, "week");
     world.gossip(0);
-    assert_eq!(tombstones(&world), [0, 0]);
+    assert_eq!(tombstone_counts(&world), [0, 0]);
     let mut events = std::iter::from_fn(|| world.nodes[0].poll_event());
     assert!(events.any(|event| event == StateEvent::TombstonesEvicted { count: 300 }));
 }

@@ -23,7 +23,7 @@ use crate::limits::Limits;
 use crate::local::LocalPresence;
 use crate::pubsub::Mailbox;
 use crate::reply::{Ttl, Type};
-use crate::store::before::{Before, Spot};
+use crate::store::before_image::{BeforeImage, WatchedSlot};
 use crate::store::change::{Change, ChangeKind, WatchEvent};
 use crate::store::watches::{Selector, WatchId};
 use crate::watch::Watching;
@@ -31,24 +31,24 @@ use crate::watch::Watching;
 const SHARED: Owner = Owner::SHARED;
 
 /// A watcher in a world.
-struct Ear {
+struct TestWatcher {
     selector: Selector,
     id: WatchId,
     mailbox: Arc<Mailbox<WatchEvent>>,
 }
 
-impl Ear {
-    fn at(state: &mut State, selector: Selector, now: WallMs) -> Self {
+impl TestWatcher {
+    fn new(state: &mut State, selector: Selector, now: WallMs) -> Self {
         let (id, mailbox) = state.replica.watch(&selector, now).unwrap();
         Self { selector, id, mailbox }
     }
 
     fn on_key(world: &mut World, node: usize, key: &str) -> Self {
         let now = world.now;
-        Self::at(&mut world.nodes[node], Selector::Key(key.as_bytes().into()), now)
+        Self::new(&mut world.nodes[node], Selector::Key(key.as_bytes().into()), now)
     }
 
-    fn events(&self) -> Vec<WatchEvent> {
+    fn take_events(&self) -> Vec<WatchEvent> {
         let waker = noop_waker();
         let mut context = Context::from_waker(&waker);
         let mut events = Vec::new();
@@ -58,22 +58,22 @@ impl Ear {
         events
     }
 
-    fn changes(&self) -> Vec<Change> {
+    fn take_changes(&self) -> Vec<Change> {
         let change = |event| match event {
             WatchEvent::Change(change) => change,
             WatchEvent::Gap { missed } => panic!("{missed} changes missed"),
         };
-        self.events().into_iter().map(change).collect()
+        self.take_events().into_iter().map(change).collect()
     }
 
     /// Takes the queued changes and formats them.
-    fn hears(&self) -> Vec<String> {
-        self.changes().iter().map(in_words).collect()
+    fn take_descriptions(&self) -> Vec<String> {
+        self.take_changes().iter().map(describe).collect()
     }
 }
 
 /// Formats a change like `Set f 1>2 by n0`. Deadlines are in thousands of seconds.
-fn in_words(change: &Change) -> String {
+fn describe(change: &Change) -> String {
     let text = |bytes: &Bytes| String::from_utf8(bytes.to_vec()).unwrap();
     let value = |bytes: &Option<Bytes>| match (bytes, change.kind) {
         (None, _) => "-".to_owned(),
@@ -93,10 +93,10 @@ fn in_words(change: &Change) -> String {
     format!("{:?}{field}{values}{}", change.kind, author.unwrap_or_default())
 }
 
-type Do = fn(&mut State, WallMs);
+type Action = fn(&mut State, WallMs);
 
 /// The name, the setup, the command, and the changes that watchers on both nodes receive.
-const TABLE: &[(&str, Do, Do, &[&str])] = &[
+const CASES: &[(&str, Action, Action, &[&str])] = &[
     ("SET", |_, _| {}, |s, n| s.replica.set(SHARED, b"k", b"v", None, n).unwrap(), &["Set ->v by n0"]),
     (
         "SET of the same value",
@@ -248,18 +248,18 @@ const TABLE: &[(&str, Do, Do, &[&str])] = &[
 
 #[test]
 fn each_command_gives_the_same_changes_locally_and_on_a_peer() {
-    for (name, before, what, expected) in TABLE {
+    for (name, before, action, expected) in CASES {
         let mut world = World::new(2);
         // A round number makes the deadlines readable.
         world.now = WallMs(1_000_000_000);
         let now = world.now;
         before(&mut world.nodes[0], now);
         world.flush();
-        let ears = [0, 1].map(|node| Ear::on_key(&mut world, node, "k"));
-        what(&mut world.nodes[0], now);
+        let watchers = [0, 1].map(|node| TestWatcher::on_key(&mut world, node, "k"));
+        action(&mut world.nodes[0], now);
         world.flush();
-        for ear in &ears {
-            assert_eq!(ear.hears(), *expected, "{name}");
+        for watcher in &watchers {
+            assert_eq!(watcher.take_descriptions(), *expected, "{name}");
         }
     }
 }
@@ -270,16 +270,16 @@ fn owned_entries_are_reported_on_down_and_up_but_not_again_on_gone() {
     world.sadd_as(Owner::NODE, 1, "lobby", "bob");
     world.sadd(1, "lobby", "carol");
     world.flush();
-    let ear = Ear::on_key(&mut world, 0, "lobby");
-    world.down(1);
-    assert_eq!(ear.hears(), ["Removed bob"]);
+    let watcher = TestWatcher::on_key(&mut world, 0, "lobby");
+    world.mark_down(1);
+    assert_eq!(watcher.take_descriptions(), ["Removed bob"]);
     let other = world.members[1].clone();
     world.nodes[0].handle_member_up(&other, world.now);
-    assert_eq!(ear.hears(), ["Added bob"]);
-    world.down(1);
-    world.gone_at(0, 1);
+    assert_eq!(watcher.take_descriptions(), ["Added bob"]);
+    world.mark_down(1);
+    world.mark_gone_at(0, 1);
     world.work();
-    assert_eq!(ear.hears(), ["Removed bob"], "dropping hidden entries is not reported again");
+    assert_eq!(watcher.take_descriptions(), ["Removed bob"], "dropping hidden entries is not reported again");
 }
 
 #[test]
@@ -288,15 +288,15 @@ fn an_expiry_is_reported_once_at_the_deadline_on_every_node() {
     world.sadd(0, "k", "a");
     world.nodes[0].replica.expire(b"k", 1, world.now).unwrap();
     world.flush();
-    let ears = [0, 1].map(|node| Ear::on_key(&mut world, node, "k"));
+    let watchers = [0, 1].map(|node| TestWatcher::on_key(&mut world, node, "k"));
     world.cut(0, 1);
-    world.pass(1_000);
-    for ear in &ears {
-        assert_eq!(ear.hears(), ["Expired a"], "on node 1 too, which leaves the removal to node 0");
+    world.advance(1_000);
+    for watcher in &watchers {
+        assert_eq!(watcher.take_descriptions(), ["Expired a"], "on node 1 too, which leaves the removal to node 0");
     }
     world.link(0, 1);
     world.settle();
-    assert!(ears.iter().all(|ear| ear.hears().is_empty()));
+    assert!(watchers.iter().all(|watcher| watcher.take_descriptions().is_empty()));
     assert_eq!(world.nodes[1].stats().keys, 0);
 }
 
@@ -304,10 +304,10 @@ fn an_expiry_is_reported_once_at_the_deadline_on_every_node() {
 fn a_write_after_the_deadline_is_reported_separately_after_the_expiry() {
     let mut world = World::new(1);
     world.nodes[0].replica.set(SHARED, b"k", b"old", Some(1), world.now).unwrap();
-    let ear = Ear::on_key(&mut world, 0, "k");
+    let watcher = TestWatcher::on_key(&mut world, 0, "k");
     world.now = world.now.plus_ms(1_000); // no expiry processing has run yet
     world.set(0, "k", "new");
-    assert_eq!(ear.hears(), ["Expired old>-", "Set ->new by n0"]);
+    assert_eq!(watcher.take_descriptions(), ["Expired old>-", "Set ->new by n0"]);
 }
 
 #[test]
@@ -317,15 +317,15 @@ fn an_extension_that_comes_late_shows_the_key_again() {
     world.sadd(0, "k", "b");
     world.nodes[0].replica.expire(b"k", 1, world.now).unwrap();
     world.flush();
-    let ear = Ear::on_key(&mut world, 1, "k");
+    let watcher = TestWatcher::on_key(&mut world, 1, "k");
     world.nodes[0].replica.expire(b"k", 1_000_000, world.now).unwrap(); // node 1 does not receive it in time
-    world.pass(1_000);
-    assert_eq!(ear.hears(), ["Expired a", "Expired b"]);
+    world.advance(1_000);
+    assert_eq!(watcher.take_descriptions(), ["Expired a", "Expired b"]);
     world.flush();
-    let shown = ear.changes();
+    let shown = watcher.take_changes();
     let kinds: Vec<_> = shown.iter().map(|change| change.kind).collect();
     assert_eq!(kinds, [ChangeKind::Added, ChangeKind::Added, ChangeKind::Deadline]);
-    assert_eq!(world.members_everywhere("k"), ["a", "b"]);
+    assert_eq!(world.smembers_on_all("k"), ["a", "b"]);
 }
 
 #[test]
@@ -333,11 +333,11 @@ fn a_deadline_that_is_set_in_the_past_expires_the_whole_key() {
     let mut world = World::new(2);
     world.sadd(0, "k", "a");
     world.flush();
-    let ear = Ear::on_key(&mut world, 1, "k");
+    let watcher = TestWatcher::on_key(&mut world, 1, "k");
     world.nodes[0].replica.expire(b"k", 1, world.now).unwrap();
     world.now = world.now.plus_ms(2_000);
     world.flush();
-    assert_eq!(ear.hears()[0], "Expired a");
+    assert_eq!(watcher.take_descriptions()[0], "Expired a");
     assert!(world.smembers(1, "k").is_empty());
 }
 
@@ -346,9 +346,9 @@ fn a_new_watcher_is_not_notified_of_an_earlier_expiry() {
     let mut world = World::new(1);
     world.nodes[0].replica.set(SHARED, b"k", b"v", Some(1), world.now).unwrap();
     world.now = world.now.plus_ms(1_000);
-    let ear = Ear::on_key(&mut world, 0, "k");
+    let watcher = TestWatcher::on_key(&mut world, 0, "k");
     world.work();
-    assert!(ear.hears().is_empty());
+    assert!(watcher.take_descriptions().is_empty());
 }
 
 #[test]
@@ -357,23 +357,23 @@ fn a_key_recreated_before_a_peer_removed_it_is_watched_normally() {
     world.nodes[1].replica.set(SHARED, b"k", b"v", Some(1), world.now).unwrap();
     world.flush();
     world.cut(0, 1);
-    world.pass(1_000);
+    world.advance(1_000);
     world.sadd(0, "k", "a");
     assert!(!world.nodes[0].needs_time(), "the old deadline is forgotten");
-    let ear = Ear::on_key(&mut world, 0, "k");
+    let watcher = TestWatcher::on_key(&mut world, 0, "k");
     world.del(0, "k");
-    assert_eq!(ear.hears(), ["Removed a by n0"]);
+    assert_eq!(watcher.take_descriptions(), ["Removed a by n0"]);
 }
 
 #[test]
 fn a_snapshot_is_reported_as_the_changes_it_makes() {
     let limits = Limits { oplog_bytes: 0, ..Limits::default() };
-    let mut world = World::with(2, &limits);
+    let mut world = World::with_limits(2, &limits);
     for (key, member) in [("k", "a"), ("k", "b")] {
         world.sadd(0, key, member);
     }
     world.settle();
-    let ear = Ear::on_key(&mut world, 1, "k");
+    let watcher = TestWatcher::on_key(&mut world, 1, "k");
     let loaded = world.nodes[1].stats().snapshots_loaded;
     world.cut(0, 1);
     world.srem(0, "k", "a");
@@ -382,7 +382,7 @@ fn a_snapshot_is_reported_as_the_changes_it_makes() {
     world.link(0, 1);
     world.settle();
     assert!(world.nodes[1].stats().snapshots_loaded > loaded);
-    assert_eq!(ear.hears(), ["Added c", "Removed a"], "changes from a snapshot have no author");
+    assert_eq!(watcher.take_descriptions(), ["Added c", "Removed a"], "changes from a snapshot have no author");
 }
 
 #[test]
@@ -390,18 +390,18 @@ fn a_prefix_watch_covers_matching_keys_and_an_ended_watch_gets_nothing() {
     let mut world = World::new(1);
     let now = world.now;
     let prefix = |name: &str| Selector::Prefix(name.as_bytes().into());
-    let rooms = Ear::at(&mut world.nodes[0], prefix("room:"), now);
-    let all = Ear::at(&mut world.nodes[0], prefix(""), now);
-    let ended = Ear::at(&mut world.nodes[0], prefix("room:"), now);
+    let rooms = TestWatcher::new(&mut world.nodes[0], prefix("room:"), now);
+    let all = TestWatcher::new(&mut world.nodes[0], prefix(""), now);
+    let ended = TestWatcher::new(&mut world.nodes[0], prefix("room:"), now);
     assert_eq!(world.nodes[0].stats().watches, 3);
     world.nodes[0].replica.unwatch(&ended.selector, ended.id);
     for key in ["room:1", "room", "room:", "lobby"] {
         world.sadd(0, key, "x");
     }
-    let keys = |ear: &Ear| ear.changes().into_iter().map(|change| change.key).collect::<Vec<_>>();
+    let keys = |watcher: &TestWatcher| watcher.take_changes().into_iter().map(|change| change.key).collect::<Vec<_>>();
     assert_eq!(keys(&rooms), ["room:1", "room:"]);
     assert_eq!(keys(&all), ["room:1", "room", "room:", "lobby"]);
-    assert!(ended.hears().is_empty());
+    assert!(ended.take_descriptions().is_empty());
     world.nodes[0].replica.unwatch(&rooms.selector, rooms.id);
     world.nodes[0].replica.unwatch(&all.selector, all.id);
     assert_eq!(world.nodes[0].stats().watches, 0);
@@ -410,22 +410,22 @@ fn a_prefix_watch_covers_matching_keys_and_an_ended_watch_gets_nothing() {
 #[test]
 fn a_slow_watcher_gets_a_gap_and_resumes_from_the_current_state() {
     let limits = Limits { watcher_queue: 2, ..Limits::default() };
-    let mut world = World::with(1, &limits);
-    let ear = Ear::on_key(&mut world, 0, "k");
+    let mut world = World::with_limits(1, &limits);
+    let watcher = TestWatcher::on_key(&mut world, 0, "k");
     for member in ["a", "b"] {
         world.sadd(0, "k", member);
     }
-    assert_eq!(ear.hears().len(), 2, "at the cap nothing is missed");
+    assert_eq!(watcher.take_descriptions().len(), 2, "at the cap nothing is missed");
     for member in ["c", "d", "e"] {
         world.sadd(0, "k", member);
     }
-    assert_eq!(ear.events()[0], WatchEvent::Gap { missed: 1 });
+    assert_eq!(watcher.take_events()[0], WatchEvent::Gap { missed: 1 });
     assert_eq!(world.nodes[0].stats().changes_missed, 1);
     world.sadd(0, "k", "f");
-    let now = world.nodes[0].replica.watched_now(&ear.selector, &ear.mailbox, world.now).unwrap();
+    let now = world.nodes[0].replica.reset_watch(&watcher.selector, &watcher.mailbox, world.now).unwrap();
     assert_eq!(now.len(), 6);
     world.sadd(0, "k", "g");
-    assert_eq!(ear.hears(), ["Added g by n0"], "changes in the current state are not repeated");
+    assert_eq!(watcher.take_descriptions(), ["Added g by n0"], "changes in the current state are not repeated");
 }
 
 #[test]
@@ -436,18 +436,18 @@ fn watch_limits_accept_the_bound_and_reject_one_more() {
     let too_long = state.replica.watch(&key(b"abc"), WallMs(0));
     assert!(matches!(too_long, Err(Error::TooLarge { name: "max_key_bytes", .. })));
     let (id, mailbox) = state.replica.watch(&key(b"ab"), WallMs(0)).unwrap();
-    let past = state.replica.watch(&key(b"a"), WallMs(0));
-    assert!(matches!(past, Err(Error::TooMany { name: "max_watches", .. })));
+    let over_limit = state.replica.watch(&key(b"a"), WallMs(0));
+    assert!(matches!(over_limit, Err(Error::TooMany { name: "max_watches", .. })));
     state.replica.unwatch(&key(b"ab"), id);
     assert!(state.replica.watch(&Selector::Prefix(b"ab"[..].into()), WallMs(0)).is_ok());
     state.close();
     assert!(matches!(state.replica.watch(&key(b"a"), WallMs(0)), Err(Error::Closed)));
-    assert!(matches!(state.replica.watched_now(&key(b"ab"), &mailbox, WallMs(0)), Err(Error::Closed)));
+    assert!(matches!(state.replica.reset_watch(&key(b"ab"), &mailbox, WallMs(0)), Err(Error::Closed)));
 }
 
 /// The keyspace as a watcher reconstructs it from changes alone.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-struct Copy {
+struct Mirror {
     strings: BTreeMap<Bytes, Bytes>,
     members: BTreeSet<(Bytes, Bytes)>,
     fields: BTreeMap<(Bytes, Bytes), Bytes>,
@@ -456,33 +456,33 @@ struct Copy {
     deadlines: BTreeMap<Bytes, Bytes>,
 }
 
-impl Copy {
+impl Mirror {
     /// What readers of a node see.
     fn read(state: &State, now: WallMs) -> Self {
-        let mut copy = Self::default();
+        let mut mirror = Self::default();
         for k in 0_u8..4 {
             let key = Bytes::copy_from_slice(&[b'k', k]);
             if let Ok(Some(value)) = state.get(&key, now) {
-                copy.strings.insert(key.clone(), value);
+                mirror.strings.insert(key.clone(), value);
             }
             for member in state.smembers(&key, now).unwrap_or_default() {
-                copy.members.insert((key.clone(), member));
+                mirror.members.insert((key.clone(), member));
             }
             for (field, value) in state.hgetall(&key, now).unwrap_or_default() {
-                copy.fields.insert((key.clone(), field), value);
+                mirror.fields.insert((key.clone(), field), value);
             }
             for value in state.lrange(&key, 0, -1, now).unwrap_or_default() {
-                *copy.elements.entry((key.clone(), value)).or_default() += 1;
+                *mirror.elements.entry((key.clone(), value)).or_default() += 1;
             }
             if let Ok(Ttl::Remaining(left)) = state.ttl(&key, now) {
                 let at = now.plus_ms(left.as_millis() as u64).0;
-                copy.deadlines.insert(key, at.to_string().into());
+                mirror.deadlines.insert(key, at.to_string().into());
             }
         }
-        copy
+        mirror
     }
 
-    fn holds(&self, key: &Bytes) -> bool {
+    fn has_key(&self, key: &Bytes) -> bool {
         self.strings.contains_key(key)
             || self.members.iter().any(|(k, _)| k == key)
             || self.fields.keys().any(|(k, _)| k == key)
@@ -527,7 +527,7 @@ impl Copy {
             }
         };
         assert_eq!(replaced, old, "{change:?}");
-        if !self.holds(&key) {
+        if !self.has_key(&key) {
             self.deadlines.remove(&key);
         }
     }
@@ -535,7 +535,7 @@ impl Copy {
 
 /// A step of the convergence tests, or a membership event on one node.
 #[derive(Debug, Clone)]
-enum Happening {
+enum Input {
     Step(Step),
     Up(usize, usize),
     Down(usize, usize),
@@ -546,67 +546,67 @@ enum Happening {
 
 const NODES: usize = 3;
 
-fn happening() -> impl Strategy<Value = Happening> {
+fn input() -> impl Strategy<Value = Input> {
     let node = 0..NODES;
     prop_oneof![
-        40 => convergence::step(NODES).prop_map(Happening::Step),
-        2 => (node.clone(), node.clone()).prop_map(|(a, b)| Happening::Up(a, b)),
-        2 => (node.clone(), node.clone()).prop_map(|(a, b)| Happening::Down(a, b)),
-        1 => (node.clone(), node.clone()).prop_map(|(a, b)| Happening::Gone(a, b)),
-        1 => node.prop_map(Happening::Watch),
+        40 => convergence::step(NODES).prop_map(Input::Step),
+        2 => (node.clone(), node.clone()).prop_map(|(a, b)| Input::Up(a, b)),
+        2 => (node.clone(), node.clone()).prop_map(|(a, b)| Input::Down(a, b)),
+        1 => (node.clone(), node.clone()).prop_map(|(a, b)| Input::Gone(a, b)),
+        1 => node.prop_map(Input::Watch),
     ]
 }
 
 /// Applies the inputs while every node is watched, and compares the mirrors with the replicas after each.
-fn watch_while(limits: &Limits, happenings: &[Happening]) {
-    let mut world = World::with(NODES, limits);
-    let mut ears = Vec::new();
+fn check_watchers(limits: &Limits, inputs: &[Input]) {
+    let mut world = World::with_limits(NODES, limits);
+    let mut watchers = Vec::new();
     for node in 0..NODES {
-        listen(&mut world, node, &mut ears);
+        add_watchers(&mut world, node, &mut watchers);
     }
-    for happening in happenings {
+    for input in inputs {
         let now = world.now;
-        match happening {
-            Happening::Step(step) => convergence::perform(&mut world, step),
-            Happening::Up(at, node) if at != node => {
+        match input {
+            Input::Step(step) => convergence::perform(&mut world, step),
+            Input::Up(at, node) if at != node => {
                 let member = world.members[*node].clone();
                 world.nodes[*at].handle_member_up(&member, now);
             }
-            Happening::Down(at, node) if at != node => {
+            Input::Down(at, node) if at != node => {
                 let member = world.members[*node].clone();
                 world.nodes[*at].handle_member_down(&member, now);
             }
-            Happening::Gone(at, node) if at != node => world.gone_at(*at, *node),
-            Happening::Up(..) | Happening::Down(..) | Happening::Gone(..) => {}
-            Happening::Watch(node) => listen(&mut world, *node, &mut ears),
+            Input::Gone(at, node) if at != node => world.mark_gone_at(*at, *node),
+            Input::Up(..) | Input::Down(..) | Input::Gone(..) => {}
+            Input::Watch(node) => add_watchers(&mut world, *node, &mut watchers),
         }
-        for (node, ear, copy) in &mut ears {
-            ear.changes().iter().for_each(|change| copy.replay(change));
-            let mut seen = Copy::read(&world.nodes[*node], world.now);
-            if let Selector::Key(key) = &ear.selector {
-                seen.keep_only(key);
+        for (node, watcher, mirror) in &mut watchers {
+            watcher.take_changes().iter().for_each(|change| mirror.replay(change));
+            let mut seen = Mirror::read(&world.nodes[*node], world.now);
+            if let Selector::Key(key) = &watcher.selector {
+                seen.retain_key(key);
             }
-            assert_eq!(*copy, seen, "after {happening:?} on node {node}");
+            assert_eq!(*mirror, seen, "after {input:?} on node {node}");
         }
     }
 }
 
 /// Adds a key watcher and a prefix watcher to a node, each with a mirror of the current state.
-fn listen(world: &mut World, node: usize, ears: &mut Vec<(usize, Ear, Copy)>) {
+fn add_watchers(world: &mut World, node: usize, watchers: &mut Vec<(usize, TestWatcher, Mirror)>) {
     for selector in [Selector::Key(b"k\0"[..].into()), Selector::Prefix(b"k"[..].into())] {
         let now = world.now;
-        let ear = Ear::at(&mut world.nodes[node], selector, now);
-        let mut copy = Copy::default();
-        let there = world.nodes[node].replica.watched_now(&ear.selector, &ear.mailbox, now).unwrap();
-        for change in &there {
-            copy.replay(change);
+        let watcher = TestWatcher::new(&mut world.nodes[node], selector, now);
+        let mut mirror = Mirror::default();
+        let existing = world.nodes[node].replica.reset_watch(&watcher.selector, &watcher.mailbox, now).unwrap();
+        for change in &existing {
+            mirror.replay(change);
         }
-        ears.push((node, ear, copy));
+        watchers.push((node, watcher, mirror));
     }
 }
 
-impl Copy {
-    fn keep_only(&mut self, key: &[u8]) {
+impl Mirror {
+    fn retain_key(&mut self, key: &[u8]) {
         self.strings.retain(|k, _| k == key);
         self.members.retain(|(k, _)| k == key);
         self.fields.retain(|(k, _), _| k == key);
@@ -616,16 +616,16 @@ impl Copy {
 }
 
 proptest! {
-    #![proptest_config(convergence::cases())]
+    #![proptest_config(convergence::test_config())]
 
     #[test]
-    fn a_mirror_built_from_changes_matches_the_replica(happenings in prop::collection::vec(happening(), 1..150)) {
-        watch_while(&Limits::default(), &happenings);
+    fn a_mirror_built_from_changes_matches_the_replica(inputs in prop::collection::vec(input(), 1..150)) {
+        check_watchers(&Limits::default(), &inputs);
     }
 
     #[test]
-    fn a_mirror_matches_the_replica_after_snapshots(happenings in prop::collection::vec(happening(), 1..150)) {
-        watch_while(&Limits { oplog_bytes: 0, ..Limits::default() }, &happenings);
+    fn a_mirror_matches_the_replica_after_snapshots(inputs in prop::collection::vec(input(), 1..150)) {
+        check_watchers(&Limits { oplog_bytes: 0, ..Limits::default() }, &inputs);
     }
 }
 
@@ -634,25 +634,25 @@ fn a_return_after_gone_is_reported_on_peers_but_not_locally() {
     let mut world = World::new(2);
     world.sadd_as(Owner::NODE, 1, "lobby", "bob");
     world.settle();
-    let ears = [0, 1].map(|node| Ear::on_key(&mut world, node, "lobby"));
-    world.down(1);
-    world.gone_at(0, 1);
-    assert_eq!(ears[0].hears(), ["Removed bob"]);
+    let watchers = [0, 1].map(|node| TestWatcher::on_key(&mut world, node, "lobby"));
+    world.mark_down(1);
+    world.mark_gone_at(0, 1);
+    assert_eq!(watchers[0].take_descriptions(), ["Removed bob"]);
     let me = member(1, 2);
     world.members[1] = me.clone();
     let now = world.now;
     world.nodes[1].handle_reincarnated(&me, now);
     world.introduce(0, 1);
     world.settle();
-    assert_eq!(ears[0].hears(), ["Added bob by n1"]);
-    assert!(ears[1].hears().is_empty());
+    assert_eq!(watchers[0].take_descriptions(), ["Added bob by n1"]);
+    assert!(watchers[1].take_descriptions().is_empty());
 }
 
 /// A wall clock that follows tokio's paused clock.
 #[derive(Debug)]
-struct Paused(tokio::time::Instant);
+struct TokioClock(tokio::time::Instant);
 
-impl headcount_cluster::WallClock for Paused {
+impl headcount_cluster::WallClock for TokioClock {
     fn now(&self) -> WallMs {
         WallMs(1_000_000 + self.0.elapsed().as_millis() as u64)
     }
@@ -661,18 +661,18 @@ impl headcount_cluster::WallClock for Paused {
 #[tokio::test(start_paused = true)]
 async fn without_an_actor_a_watch_reports_an_expiry_on_an_idle_node() {
     use ChangeKind::{Deadline, Expired, Set};
-    let clock = Arc::new(Paused(tokio::time::Instant::now()));
-    let presence = LocalPresence::with(Limits::default(), clock);
+    let clock = Arc::new(TokioClock(tokio::time::Instant::now()));
+    let presence = LocalPresence::with_limits(Limits::default(), clock);
     let mut watch = presence.watch("k").await.unwrap();
     presence.set("k", "v").await.unwrap();
     presence.expire("k", 100).await.unwrap();
     presence.expire("k", 10).await.unwrap();
-    let mut heard = Vec::new();
+    let mut received = Vec::new();
     for _ in 0..4 {
         let Some(WatchEvent::Change(change)) = watch.recv().await else { panic!("the node runs") };
-        heard.push((change.kind, change.author.is_some()));
+        received.push((change.kind, change.author.is_some()));
     }
-    assert_eq!(heard, [(Set, true), (Deadline, true), (Deadline, true), (Expired, false)]);
+    assert_eq!(received, [(Set, true), (Deadline, true), (Deadline, true), (Expired, false)]);
     assert_eq!(watch.current(), Ok(vec![]));
     assert_eq!(presence.exists("k").await, Ok(0));
 }
@@ -687,9 +687,9 @@ fn a_key_that_stays_is_never_empty_in_between() {
     state.replica.expire(b"k", later, now).unwrap();
     let key = Blob::from(&b"k"[..]);
     let entry = state.keyspace.keys.get(&key);
-    let mut before = Before::new(entry, &state.origins);
+    let mut before = BeforeImage::new(entry, &state.origins);
     for field in [&b"f"[..], b"g"] {
-        before.note(Spot::Field(field.into()), entry, &state.origins);
+        before.record(WatchedSlot::Field(field.into()), entry, &state.origins);
     }
     state.replica.hset(Owner::SHARED, b"k", &[b"g", b"2"], now).unwrap();
     state.replica.hdel(b"k", &[b"f"], now).unwrap();

@@ -13,11 +13,11 @@ use bytes::Bytes;
 use headcount_cluster::link::handshake::PROTOCOL_MAX;
 use headcount_cluster::{GoneReason, Incarnation, Member, NodeId, Origin, WallMs};
 
+use crate::batch_sizes::BatchSizes;
 use crate::core::State;
 use crate::dot::Owner;
 use crate::limits::Limits;
-use crate::portions::Portions;
-use crate::pubsub::interest::Kind;
+use crate::pubsub::interest::SubscriptionKind;
 use crate::pubsub::{Event, Mailbox};
 
 /// Milliseconds between two gossip rounds.
@@ -27,12 +27,12 @@ pub(super) struct World {
     pub(super) nodes: Vec<State>,
     pub(super) members: Vec<Member>,
     pub(super) now: WallMs,
-    pub(super) portions: Portions,
-    links: BTreeMap<(usize, usize), Wire>,
+    pub(super) batch_sizes: BatchSizes,
+    links: BTreeMap<(usize, usize), LinkQueues>,
 }
 
 #[derive(Default)]
-struct Wire {
+struct LinkQueues {
     stream: VecDeque<Bytes>,
     bulk: VecDeque<Bytes>,
 }
@@ -48,17 +48,17 @@ pub(super) fn member(index: usize, incarnation: u64) -> Member {
 impl World {
     /// Nodes that know each other and are linked.
     pub(super) fn new(count: usize) -> Self {
-        Self::with(count, &Limits::default())
+        Self::with_limits(count, &Limits::default())
     }
 
-    pub(super) fn with(count: usize, limits: &Limits) -> Self {
-        Self::in_portions(count, limits, Portions::default())
+    pub(super) fn with_limits(count: usize, limits: &Limits) -> Self {
+        Self::with_batch_sizes(count, limits, BatchSizes::default())
     }
 
     /// Like the other constructors, with batch sizes that also apply to nodes added later.
-    pub(super) fn in_portions(count: usize, limits: &Limits, portions: Portions) -> Self {
+    pub(super) fn with_batch_sizes(count: usize, limits: &Limits, batch_sizes: BatchSizes) -> Self {
         let now = WallMs(1_000_000);
-        let mut world = Self { nodes: vec![], members: vec![], now, portions, links: BTreeMap::new() };
+        let mut world = Self { nodes: vec![], members: vec![], now, batch_sizes, links: BTreeMap::new() };
         for index in 0..count {
             world.add(member(index, 1), limits.clone());
         }
@@ -68,20 +68,20 @@ impl World {
 
     /// Adds a node that is linked to all others.
     pub(super) fn add(&mut self, member: Member, limits: Limits) -> usize {
-        let met: Vec<usize> = (0..self.nodes.len()).collect();
-        self.add_knowing(member, limits, &met)
+        let peers: Vec<usize> = (0..self.nodes.len()).collect();
+        self.add_with_peers(member, limits, &peers)
     }
 
     /// Adds a node that knows only the given peers.
-    pub(super) fn add_knowing(&mut self, member: Member, limits: Limits, met: &[usize]) -> usize {
+    pub(super) fn add_with_peers(&mut self, member: Member, limits: Limits, peers: &[usize]) -> usize {
         let index = self.nodes.len();
         let state = self.start(&member, limits, index as u64);
         self.nodes.push(state);
         self.members.push(member);
-        for other in met {
+        for other in peers {
             self.introduce(index, *other);
         }
-        self.nodes[index].handle_seeds_tried(met.len());
+        self.nodes[index].handle_seeds_tried(peers.len());
         if index == 0 {
             self.nodes[0].handle_alone(vec![]);
         }
@@ -90,31 +90,31 @@ impl World {
 
     fn start(&self, member: &Member, limits: Limits, seed: u64) -> State {
         let mut state = State::clustered(member, limits, self.now, seed);
-        state.portions = self.portions;
+        state.batch_sizes = self.batch_sizes;
         state
     }
 
     /// Restarts a node under the same name, without data, and links it to the given peers.
-    pub(super) fn restart_knowing(&mut self, node: usize, met: &[usize]) {
+    pub(super) fn restart_with_peers(&mut self, node: usize, peers: &[usize]) {
         self.isolate(node);
         let old = self.members[node].clone();
         let new = member(node, old.incarnation.0 + 1);
-        for other in met {
+        for other in peers {
             self.nodes[*other].handle_member_gone(&old, GoneReason::Superseded, self.now);
         }
         let limits = self.nodes[node].limits.clone();
         self.nodes[node] = self.start(&new, limits, new.incarnation.0);
         self.members[node] = new;
-        for other in met {
+        for other in peers {
             self.introduce(node, *other);
         }
-        self.nodes[node].handle_seeds_tried(met.len());
+        self.nodes[node].handle_seeds_tried(peers.len());
     }
 
     /// Restarts a node under the same name, without data, and links it to all others.
     pub(super) fn restart(&mut self, node: usize) {
         let others: Vec<usize> = (0..self.nodes.len()).filter(|other| *other != node).collect();
-        self.restart_knowing(node, &others);
+        self.restart_with_peers(node, &others);
     }
 
     /// Gives a running node a new incarnation, as when its peers have declared the old one Gone.
@@ -133,16 +133,16 @@ impl World {
     }
 
     pub(super) fn link(&mut self, a: usize, b: usize) {
-        self.link_in(PROTOCOL_MAX, a, b);
+        self.link_with_version(PROTOCOL_MAX, a, b);
     }
 
     /// Links two nodes that speak this version of the protocol with each other.
-    pub(super) fn link_in(&mut self, version: u16, a: usize, b: usize) {
+    pub(super) fn link_with_version(&mut self, version: u16, a: usize, b: usize) {
         if self.is_linked(a, b) {
             return;
         }
-        self.links.insert((a, b), Wire::default());
-        self.links.insert((b, a), Wire::default());
+        self.links.insert((a, b), LinkQueues::default());
+        self.links.insert((b, a), LinkQueues::default());
         let (first, second) = (self.members[a].clone(), self.members[b].clone());
         self.nodes[a].handle_link_up(&second, version);
         self.nodes[b].handle_link_up(&first, version);
@@ -167,7 +167,7 @@ impl World {
     }
 
     /// Isolates a node and marks it Down on all others.
-    pub(super) fn down(&mut self, node: usize) {
+    pub(super) fn mark_down(&mut self, node: usize) {
         self.isolate(node);
         let member = self.members[node].clone();
         for (index, state) in self.nodes.iter_mut().enumerate() {
@@ -178,7 +178,7 @@ impl World {
     }
 
     /// Marks `node` as Gone on node `at`.
-    pub(super) fn gone_at(&mut self, at: usize, node: usize) {
+    pub(super) fn mark_gone_at(&mut self, at: usize, node: usize) {
         let member = self.members[node].clone();
         self.nodes[at].handle_member_gone(&member, GoneReason::GraceOver, self.now);
     }
@@ -187,25 +187,27 @@ impl World {
         self.members[node].origin()
     }
 
-    pub(super) fn pass(&mut self, ms: u64) {
+    pub(super) fn advance(&mut self, ms: u64) {
         self.now = self.now.plus_ms(ms);
         self.work();
     }
 
     /// Moves a node's pending frames onto its links, up to the given number for each link and class.
-    pub(super) fn transmit(&mut self, from: usize, most: usize) {
-        for ((_, to), wire) in self.links.iter_mut().filter(|((source, _), _)| *source == from) {
+    pub(super) fn transmit(&mut self, from: usize, max_frames: usize) {
+        for ((_, to), queues) in self.links.iter_mut().filter(|((source, _), _)| *source == from) {
             let to = self.members[*to].origin();
             let node = &mut self.nodes[from];
-            wire.stream.extend((0..most).map_while(|_| node.poll_stream(to).or_else(|| node.poll_part(to))));
-            wire.bulk.extend((0..most).map_while(|_| self.nodes[from].poll_bulk(to)));
+            queues.stream.extend((0..max_frames).map_while(|_| node.poll_stream(to).or_else(|| node.poll_part(to))));
+            queues.bulk.extend((0..max_frames).map_while(|_| self.nodes[from].poll_bulk(to)));
         }
     }
 
     /// Delivers the oldest frame of a class on a link. Returns whether there was one.
     pub(super) fn deliver(&mut self, from: usize, to: usize, bulk: bool) -> bool {
-        let Some(wire) = self.links.get_mut(&(from, to)) else { return false };
-        let Some(frame) = (if bulk { wire.bulk.pop_front() } else { wire.stream.pop_front() }) else { return false };
+        let Some(queues) = self.links.get_mut(&(from, to)) else { return false };
+        let Some(frame) = (if bulk { queues.bulk.pop_front() } else { queues.stream.pop_front() }) else {
+            return false;
+        };
         let origin = self.members[from].origin();
         self.nodes[to].handle_frame(origin, &frame, self.now).expect("a frame from another core is valid");
         true
@@ -217,7 +219,7 @@ impl World {
     }
 
     /// One slice of every node's work.
-    pub(super) fn work_a_slice(&mut self) {
+    pub(super) fn work_one_slice(&mut self) {
         let now = self.now;
         for node in &mut self.nodes {
             node.work(now);
@@ -252,7 +254,7 @@ impl World {
         let mut quiet = 0;
         let mut before = Vec::new();
         for _ in 0..200 {
-            self.pass(ROUND_MS);
+            self.advance(ROUND_MS);
             (0..self.nodes.len()).for_each(|node| self.gossip(node));
             self.flush();
             let after: Vec<u64> = self.nodes.iter().map(|node| node.digest()).collect();
@@ -266,7 +268,7 @@ impl World {
     }
 
     /// Runs gossip rounds on all nodes, and delivers all frames after each.
-    pub(super) fn rounds(&mut self, rounds: usize) {
+    pub(super) fn run_rounds(&mut self, rounds: usize) {
         for _ in 0..rounds {
             self.now = self.now.plus_ms(ROUND_MS);
             (0..self.nodes.len()).for_each(|node| self.gossip(node));
@@ -275,11 +277,11 @@ impl World {
     }
 
     /// Simulates hours or days of uptime, in rounds of one minute.
-    pub(super) fn live(&mut self, span: Duration) {
+    pub(super) fn run_for(&mut self, span: Duration) {
         for _ in 0..=span.as_secs() / 60 {
             self.now = self.now.plus_ms(60_000);
             for node in 0..self.nodes.len() {
-                self.nodes[node].replica.life.pass(Duration::from_mins(1));
+                self.nodes[node].replica.uptime.advance(Duration::from_mins(1));
                 self.gossip(node);
             }
             self.flush();
@@ -287,7 +289,7 @@ impl World {
     }
 
     /// Settles, then runs until fully replicated operations are pruned from the logs.
-    pub(super) fn rest(&mut self) {
+    pub(super) fn settle_and_prune(&mut self) {
         self.settle();
         for _ in 0..30 {
             (0..self.nodes.len()).for_each(|node| self.gossip(node));
@@ -319,9 +321,10 @@ impl World {
     }
 
     /// Subscribes a node to a topic.
-    pub(super) fn hear(&mut self, node: usize, topic: &str) -> Arc<Mailbox<Event>> {
+    pub(super) fn subscribe(&mut self, node: usize, topic: &str) -> Arc<Mailbox<Event>> {
         let family = self.nodes[node].open_family();
-        let (_, mailbox, _) = self.nodes[node].subscribe(Kind::Topic, topic.as_bytes(), family, Owner::SHARED).unwrap();
+        let (_, mailbox, _) =
+            self.nodes[node].subscribe(SubscriptionKind::Topic, topic.as_bytes(), family, Owner::SHARED).unwrap();
         mailbox
     }
 
@@ -350,17 +353,17 @@ impl World {
     }
 
     /// The value of a string on all nodes. Panics if they differ.
-    pub(super) fn everywhere(&self, key: &str) -> Option<String> {
-        let shown: Vec<_> = (0..self.nodes.len()).map(|node| self.get(node, key)).collect();
-        assert!(shown.windows(2).all(|pair| pair[0] == pair[1]), "{key}: {shown:?}");
-        shown[0].clone()
+    pub(super) fn get_on_all(&self, key: &str) -> Option<String> {
+        let values: Vec<_> = (0..self.nodes.len()).map(|node| self.get(node, key)).collect();
+        assert!(values.windows(2).all(|pair| pair[0] == pair[1]), "{key}: {values:?}");
+        values[0].clone()
     }
 
     /// The members of a set on all nodes. Panics if they differ.
-    pub(super) fn members_everywhere(&self, key: &str) -> Vec<String> {
-        let shown: Vec<_> = (0..self.nodes.len()).map(|node| self.smembers(node, key)).collect();
-        assert!(shown.windows(2).all(|pair| pair[0] == pair[1]), "{key}: {shown:?}");
-        shown[0].clone()
+    pub(super) fn smembers_on_all(&self, key: &str) -> Vec<String> {
+        let values: Vec<_> = (0..self.nodes.len()).map(|node| self.smembers(node, key)).collect();
+        assert!(values.windows(2).all(|pair| pair[0] == pair[1]), "{key}: {values:?}");
+        values[0].clone()
     }
 
     /// Panics if two nodes hold different entries or version vectors.
@@ -372,7 +375,7 @@ impl World {
     }
 
     fn dump(&self) -> Vec<Vec<String>> {
-        let rows = |node: &State| {
+        let describe_node = |node: &State| {
             let entries = node.keyspace.keys.iter().map(|(key, entry)| {
                 let tags: Vec<String> = entry
                     .tags()
@@ -384,12 +387,12 @@ impl World {
             entries.sort();
             entries
         };
-        self.nodes.iter().map(rows).collect()
+        self.nodes.iter().map(describe_node).collect()
     }
 }
 
 /// Takes all events from a subscriber's queue.
-pub(super) fn heard(mailbox: &Mailbox<Event>) -> Vec<Event> {
+pub(super) fn drain(mailbox: &Mailbox<Event>) -> Vec<Event> {
     let mut context = Context::from_waker(Waker::noop());
     let mut next = || if let Poll::Ready(event) = mailbox.poll_next(&mut context) { event } else { None };
     std::iter::from_fn(&mut next).collect()

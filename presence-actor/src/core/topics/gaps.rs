@@ -14,17 +14,17 @@ const GAP_ROUNDS: u64 = 5;
 /// Tracks whether there is a gap that has not been reported to subscribers.
 #[derive(Debug, Default)]
 pub(crate) struct Gaps {
-    is_open: bool,
+    is_pending: bool,
     /// The earliest gossip round for the next notification.
-    next_in: u64,
+    next_round: u64,
 }
 
 impl Gaps {
     /// Whether subscribers should be notified now.
     fn take_due(&mut self, round: u64) -> bool {
-        let is_due = self.is_open && round >= self.next_in;
+        let is_due = self.is_pending && round >= self.next_round;
         if is_due {
-            *self = Self { is_open: false, next_in: round + GAP_ROUNDS };
+            *self = Self { is_pending: false, next_round: round + GAP_ROUNDS };
         }
         is_due
     }
@@ -33,32 +33,32 @@ impl Gaps {
 impl State {
     /// Records that a link broke. The peer's messages may be lost until it has received this node's subscriptions
     /// again.
-    pub(crate) fn miss_messages_of(&mut self, peer: Origin) {
+    pub(crate) fn record_broken_link(&mut self, peer: Origin) {
         if let Some(peer) = self.peers.get_mut(peer).filter(|peer| peer.is_linked()) {
             peer.broken_links += 1;
-            self.note_gap();
+            self.record_gap();
         }
     }
 
     /// Handles a peer's acknowledgement of this node's subscriptions, up to an interest version.
-    pub(crate) fn handle_interest_noted(&mut self, from: Origin, version: u64) {
+    pub(crate) fn handle_interest_ack(&mut self, from: Origin, version: u64) {
         let Some(peer) = self.peers.get_mut(from) else { return };
-        peer.link.interest_noted = peer.link.interest_noted.max(version);
+        peer.link.interest_acked = peer.link.interest_acked.max(version);
         if std::mem::take(&mut peer.broken_links) > 0 {
-            self.note_gap();
+            self.record_gap();
         }
     }
 
-    fn note_gap(&mut self) {
-        self.gaps.is_open = true;
-        self.tell_gap();
+    fn record_gap(&mut self) {
+        self.gaps.is_pending = true;
+        self.notify_gap();
     }
 
     /// Notifies all subscribers that messages may be missing, if a notification is due.
-    pub(crate) fn tell_gap(&mut self) {
-        if self.gaps.take_due(self.life.round()) {
-            self.topics.tell_gap();
-            self.direct.tell_gap();
+    pub(crate) fn notify_gap(&mut self) {
+        if self.gaps.take_due(self.uptime.round()) {
+            self.topics.notify_gap();
+            self.direct.notify_gap();
         }
     }
 }

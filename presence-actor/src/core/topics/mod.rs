@@ -1,10 +1,10 @@
 //! Pub/sub commands: `SUBSCRIBE`, `PSUBSCRIBE`, `UNSUBSCRIBE`, `PUBLISH`, `PUBSUB CHANNELS`.
 //!
-//! `direct` sends messages to single nodes, `early` buffers messages that arrive before their publisher's writes, and
+//! `direct` sends messages to single nodes, `causal_buffer` buffers messages that arrive before their publisher's writes, and
 //! `gaps` notifies subscribers of lost messages.
 
+pub(super) mod causal_buffer;
 mod direct;
-pub(super) mod early;
 pub(super) mod gaps;
 
 use std::collections::BTreeSet;
@@ -15,10 +15,10 @@ use bytes::Bytes;
 use crate::core::{State, StateEvent};
 use crate::dot::Owner;
 use crate::error::Result;
-use crate::outbox::Posted;
-use crate::pubsub::interest::Kind;
+use crate::outbox::EnqueueOutcome;
+use crate::pubsub::interest::SubscriptionKind;
 use crate::pubsub::listener::{Listener, SHARD_PREFIX};
-use crate::pubsub::topics::{Family, SubscriptionId};
+use crate::pubsub::topics::{HandleId, SubscriptionId};
 use crate::pubsub::{Event, Mailbox, glob, message};
 
 impl State {
@@ -31,9 +31,9 @@ impl State {
     /// delivery is guaranteed.
     pub(crate) fn subscribe(
         &mut self,
-        kind: Kind,
+        kind: SubscriptionKind,
         name: &[u8],
-        family: Family,
+        family: HandleId,
         session: Owner,
     ) -> Result<(SubscriptionId, Arc<Mailbox<Event>>, u64)> {
         self.check_topic(name)?;
@@ -48,7 +48,7 @@ impl State {
     /// version that peers must acknowledge.
     pub fn listen(
         &mut self,
-        kind: Kind,
+        kind: SubscriptionKind,
         names: &[&[u8]],
         listener: &Arc<dyn Listener>,
     ) -> Result<(Vec<SubscriptionId>, u64)> {
@@ -65,41 +65,41 @@ impl State {
     }
 
     /// Ends one subscription.
-    pub fn unsubscribe(&mut self, kind: Kind, name: &[u8], id: SubscriptionId) {
+    pub fn unsubscribe(&mut self, kind: SubscriptionKind, name: &[u8], id: SubscriptionId) {
         if self.topics.remove(kind, name, id) {
             self.interest_changed(kind, name);
         }
     }
 
     /// Ends a family's subscriptions to a topic.
-    pub(crate) fn unsubscribe_family(&mut self, topic: &[u8], family: Family) -> Result<usize> {
+    pub(crate) fn unsubscribe_family(&mut self, topic: &[u8], family: HandleId) -> Result<usize> {
         self.check_open()?;
-        let ended = self.topics.remove_family(Kind::Topic, topic, family);
+        let ended = self.topics.remove_by_handle(SubscriptionKind::Topic, topic, family);
         if ended > 0 {
-            self.interest_changed(Kind::Topic, topic);
+            self.interest_changed(SubscriptionKind::Topic, topic);
         }
         Ok(ended)
     }
 
     /// Sends the current local subscriber count of a name to every peer.
-    pub(crate) fn interest_changed(&mut self, kind: Kind, name: &[u8]) {
-        self.tell_interest(kind, name, self.topics.subscribers(kind, name));
+    pub(crate) fn interest_changed(&mut self, kind: SubscriptionKind, name: &[u8]) {
+        self.broadcast_interest(kind, name, self.topics.subscribers(kind, name));
     }
 
     /// Sends the given subscriber count of a name to every linked peer.
-    pub(crate) fn tell_interest(&mut self, kind: Kind, name: &[u8], count: u32) {
+    pub(crate) fn broadcast_interest(&mut self, kind: SubscriptionKind, name: &[u8], count: u32) {
         self.interest_version += 1;
         let version = self.interest_version;
         for peer in self.peers.values_mut().filter(|peer| peer.is_linked()) {
-            peer.outbox.tell_interest(kind, name, count, version);
-            self.output = true;
+            peer.outbox.enqueue_interest(kind, name, count, version);
+            self.has_output = true;
         }
     }
 
     /// `PUBLISH topic message`.
     pub fn publish(&mut self, topic: &[u8], payload: &[u8]) -> Result<usize> {
         self.check_publish(topic, payload)?;
-        Ok(self.send(topic, payload, None))
+        Ok(self.fan_out(topic, payload, None))
     }
 
     pub(crate) fn check_publish(&self, topic: &[u8], payload: &[u8]) -> Result<()> {
@@ -111,39 +111,39 @@ impl State {
     /// payload.
     pub(crate) fn publish_encoded(&mut self, topic: &[u8], message: &Bytes, payload_bytes: usize) -> Result<usize> {
         self.check_open()?;
-        Ok(self.send(topic, &message[message.len() - payload_bytes..], Some(message)))
+        Ok(self.fan_out(topic, &message[message.len() - payload_bytes..], Some(message)))
     }
 
-    fn send(&mut self, topic: &[u8], payload: &[u8], encoded: Option<&Bytes>) -> usize {
+    fn fan_out(&mut self, topic: &[u8], payload: &[u8], encoded: Option<&Bytes>) -> usize {
         self.stats.messages_published += 1;
-        self.busiest_topics.note(topic);
-        let mut addressed = self.deliver(topic, payload, |payload| match encoded {
-            Some(message) => message::keep(message, payload),
+        self.hot_topics.record(topic);
+        let mut recipients = self.deliver(topic, payload, |payload| match encoded {
+            Some(message) => message::share_or_copy(message, payload),
             None => Bytes::copy_from_slice(payload),
         });
         if self.interest.is_empty() {
-            return addressed;
+            return recipients;
         }
         let mut encoded = encoded.cloned();
-        for (origin, subscribers) in self.interest.wanting(topic) {
+        for (origin, subscribers) in self.interest.subscribed_peers(topic) {
             let Some(peer) = self.peers.get_mut(origin) else { continue };
             self.replica.fence();
-            let after = self.replica.written();
+            let after = self.replica.last_seq();
             let message = encoded.get_or_insert_with(|| message::encode(topic, &[payload]));
-            let posted = peer.post(after, message, self.replica.limits.peer_queue_bytes);
-            if posted == Posted::Queued {
-                self.output |= *self.addressee.get_or_insert(origin) != origin;
-                addressed += subscribers as usize;
+            let posted = peer.enqueue(after, message, self.replica.limits.peer_queue_bytes);
+            if posted == EnqueueOutcome::Queued {
+                self.has_output |= *self.sole_recipient.get_or_insert(origin) != origin;
+                recipients += subscribers as usize;
                 continue;
             }
-            peer.miss(topic);
+            peer.report_missed(topic);
             self.stats.messages_dropped += 1;
-            if posted == Posted::TooLong && !std::mem::replace(&mut peer.link.told_too_long, true) {
-                let (peer, limit) = (peer.member.node.clone(), peer.outbox.longest());
+            if posted == EnqueueOutcome::TooLong && !std::mem::replace(&mut peer.link.reported_too_long, true) {
+                let (peer, limit) = (peer.member.node.clone(), peer.outbox.max_message_bytes());
                 self.events.push_back(StateEvent::MessageTooLong { peer, bytes: message.len(), limit });
             }
         }
-        addressed
+        recipients
     }
 
     /// Delivers a message to local subscribers. `keep` converts the payload into the buffer that they retain.
@@ -157,19 +157,20 @@ impl State {
     /// `PUBSUB CHANNELS [pattern]`.
     pub fn channels(&self, pattern: Option<&[u8]>) -> Result<Vec<Bytes>> {
         self.check_topic(pattern.unwrap_or_default())?;
-        let fits = |topic: &[u8]| pattern.is_none_or(|pattern| glob::matches(pattern, topic));
-        let topics = self.subscribed(Kind::Topic, |topic| !topic.starts_with(SHARD_PREFIX) && fits(topic));
+        let is_match = |topic: &[u8]| pattern.is_none_or(|pattern| glob::matches(pattern, topic));
+        let topics =
+            self.subscribed(SubscriptionKind::Topic, |topic| !topic.starts_with(SHARD_PREFIX) && is_match(topic));
         Ok(topics.into_iter().map(Bytes::copy_from_slice).collect())
     }
 
-    /// The topics or patterns that satisfy `fits` and have a subscriber anywhere in the cluster.
-    pub fn subscribed(&self, kind: Kind, fits: impl Fn(&[u8]) -> bool) -> BTreeSet<&[u8]> {
+    /// The topics or patterns that satisfy `is_match` and have a subscriber anywhere in the cluster.
+    pub fn subscribed(&self, kind: SubscriptionKind, is_match: impl Fn(&[u8]) -> bool) -> BTreeSet<&[u8]> {
         let names = self.topics.names().map(|(kind, name, _)| (kind, name)).chain(self.interest.names());
-        names.filter(|(of, name)| *of == kind && fits(name)).map(|(_, name)| &**name).collect()
+        names.filter(|(of, name)| *of == kind && is_match(name)).map(|(_, name)| &**name).collect()
     }
 
     /// `PUBSUB NUMSUB topic`, counted across the cluster.
     pub fn subscribers(&self, topic: &[u8]) -> usize {
-        self.topics.subscribers(Kind::Topic, topic) as usize + self.interest.subscribers(topic)
+        self.topics.subscribers(SubscriptionKind::Topic, topic) as usize + self.interest.subscribers(topic)
     }
 }

@@ -10,34 +10,34 @@ use clap::{Args, Parser, Subcommand};
 /// Shared presence, pub/sub and match hosting for game servers, with no Redis to run.
 #[derive(Debug, Parser)]
 #[command(name = "headcount", version, propagate_version = true, arg_required_else_help = true)]
-pub(crate) struct Arguments {
+pub(crate) struct Cli {
     /// Log level for stderr: error, warn, info, debug, trace, off, or directives such as `warn,headcount=debug`
     /// [default: info; error for the demo]
     #[arg(long, global = true, env = "HEADCOUNT_LOG", hide_env_values = true, value_name = "LEVEL")]
     pub(crate) log: Option<String>,
     #[command(subcommand)]
-    pub(crate) task: Task,
+    pub(crate) command: CliCommand,
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Task {
+pub(crate) enum CliCommand {
     /// Run one node, with a console on standard input
     #[command(after_long_help = NODE_NOTES)]
-    Node(Box<NodeTask>),
+    Node(Box<NodeArgs>),
     /// Copy strings, sets, hashes and lists from Redis into a running cluster
     #[command(after_long_help = IMPORT_NOTES)]
-    Import(Box<ImportTask>),
+    Import(Box<ImportArgs>),
     /// Send a packet to the sockets of a running cluster, without joining it
     #[command(after_long_help = EMIT_NOTES)]
-    Emit(EmitTask),
+    Emit(EmitArgs),
     /// Send a console command, such as MEMBERS, STATS or GET key, to a running node
     #[command(after_long_help = ASK_NOTES)]
-    Ask(AskTask),
+    Ask(AskArgs),
     /// Generate a cluster key, which nodes must then have in order to join
     #[command(after_long_help = KEYGEN_NOTES)]
     Keygen,
     /// Run a demo cluster with simulated players, crash a node, and verify the data at the end
-    Demo(DemoTask),
+    Demo(DemoArgs),
 }
 
 const NODE_NOTES: &str = "\
@@ -59,7 +59,7 @@ A node that stores its data in Redis:
   headcount node --name a --backend redis://127.0.0.1:6379/0";
 
 #[derive(Debug, Default, Args)]
-pub(crate) struct NodeTask {
+pub(crate) struct NodeArgs {
     /// The node's name, unique among live nodes, at most 63 bytes [default: host name and port; on the Redis backend,
     /// host name and a random number]
     #[arg(long)]
@@ -144,7 +144,7 @@ copied, 1 if a key could not be copied or an error occurred, and 130 if the impo
 // Without the feature `redis`, the CLI accepts these arguments only to report that it cannot import.
 #[cfg_attr(not(feature = "redis"), allow(dead_code))]
 #[derive(Debug, Args)]
-pub(crate) struct ImportTask {
+pub(crate) struct ImportArgs {
     /// The Redis server to copy from: redis://user:password@host:port/database, or rediss:// for TLS. Other users of
     /// the machine can see arguments, so put a URL with a password in `HEADCOUNT_IMPORT_FROM`
     #[arg(env = "HEADCOUNT_IMPORT_FROM", hide_env_values = true, value_name = "REDIS-URL")]
@@ -182,7 +182,7 @@ reason on stderr.
   headcount emit --connect 127.0.0.1:7946 --cluster demo --room game-1 --event score '{\"n\":1}'";
 
 #[derive(Debug, Args)]
-pub(crate) struct EmitTask {
+pub(crate) struct EmitArgs {
     /// Comma-separated nodes to send the packet through; the first that responds is used
     #[arg(long, required = true, value_delimiter = ',', value_name = "HOST:PORT,..")]
     pub(crate) connect: Vec<String>,
@@ -216,7 +216,7 @@ not reply.
   headcount ask --cluster demo 127.0.0.1:7946 SADD lobby 'alice b.'";
 
 #[derive(Debug, Args)]
-pub(crate) struct AskTask {
+pub(crate) struct AskArgs {
     /// The node to connect to; with a comma-separated list, the first that responds is used
     #[arg(value_name = "HOST:PORT,..")]
     pub(crate) nodes: String,
@@ -229,7 +229,7 @@ pub(crate) struct AskTask {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct DemoTask {
+pub(crate) struct DemoArgs {
     /// Number of nodes, 2 to 16
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(2..=16))]
     pub(crate) nodes: u8,
@@ -245,27 +245,31 @@ mod tests {
 
     use super::*;
 
-    fn node(line: &str) -> NodeTask {
-        match Arguments::try_parse_from(line.split(' ')).unwrap().task {
-            Task::Node(task) => *task,
-            Task::Import(_) | Task::Emit(_) | Task::Ask(_) | Task::Keygen | Task::Demo(_) => panic!("not node: {line}"),
+    fn node(line: &str) -> NodeArgs {
+        match Cli::try_parse_from(line.split(' ')).unwrap().command {
+            CliCommand::Node(args) => *args,
+            CliCommand::Import(_)
+            | CliCommand::Emit(_)
+            | CliCommand::Ask(_)
+            | CliCommand::Keygen
+            | CliCommand::Demo(_) => panic!("not node: {line}"),
         }
     }
 
     #[test]
     fn the_flags_are_consistent() {
-        Arguments::command().debug_assert();
+        Cli::command().debug_assert();
     }
 
     #[test]
     fn a_node_takes_the_flags_of_the_readme() {
-        let task = node(
+        let args = node(
             "headcount node --name a --listen 127.0.0.1:7946 --advertise 127.0.0.1:7946 \
              --seeds 127.0.0.1:7947,127.0.0.1:7948 --cluster demo",
         );
-        assert_eq!(task.name.as_deref(), Some("a"));
-        assert_eq!(task.cluster.seeds.as_deref(), Some("127.0.0.1:7947,127.0.0.1:7948"));
-        assert_eq!(task.require_join, None);
+        assert_eq!(args.name.as_deref(), Some("a"));
+        assert_eq!(args.cluster.seeds.as_deref(), Some("127.0.0.1:7947,127.0.0.1:7948"));
+        assert_eq!(args.require_join, None);
     }
 
     #[test]
@@ -289,7 +293,7 @@ mod tests {
             ("headcount demo --seconds soon", ErrorKind::ValueValidation),
         ];
         for (line, expected) in table {
-            assert_eq!(Arguments::try_parse_from(line.split(' ')).unwrap_err().kind(), expected, "{line}");
+            assert_eq!(Cli::try_parse_from(line.split(' ')).unwrap_err().kind(), expected, "{line}");
         }
     }
 }

@@ -8,23 +8,23 @@ use headcount::config::Layers;
 use headcount::{ClusterKey, ConfigError, Emitter};
 use serde::de::IgnoredAny;
 
-use crate::args::EmitTask;
+use crate::args::EmitArgs;
 
 /// Sends the packet.
 ///
 /// # Errors
 /// A description of the failure.
-pub(crate) async fn run(task: EmitTask) -> Result<ExitCode, Box<dyn Display>> {
-    let packet = packet(task.event.as_deref(), task.data).map_err(boxed)?;
-    let connected = match key().map_err(boxed)? {
-        Some(key) => Emitter::connect_with_key(&task.cluster, key, task.connect).await,
-        None => Emitter::connect_to(&task.cluster, task.connect).await,
+pub(crate) async fn run(args: EmitArgs) -> Result<ExitCode, Box<dyn Display>> {
+    let packet = build_packet(args.event.as_deref(), args.data).map_err(boxed)?;
+    let connected = match cluster_key().map_err(boxed)? {
+        Some(key) => Emitter::connect_with_key(&args.cluster, key, args.connect).await,
+        None => Emitter::connect_to(&args.cluster, args.connect).await,
     };
     let emitter = connected.map_err(boxed)?;
     let node = emitter.node().unwrap_or_default();
-    let all = emitter.namespace(task.namespace).except(task.except);
-    let chosen = if task.room.is_empty() { all } else { all.to(task.room) };
-    let sockets = chosen.broadcast(packet).await.map_err(boxed)?;
+    let all = emitter.namespace(args.namespace).except(args.except);
+    let selection = if args.room.is_empty() { all } else { all.to(args.room) };
+    let sockets = selection.broadcast(packet).await.map_err(boxed)?;
     let failed = emitter.failed();
     let mut report = format!("sockets reached: {sockets}, through {node}; nodes tried: {}", failed.len() + 1);
     for (node, reason) in &failed {
@@ -36,14 +36,14 @@ pub(crate) async fn run(task: EmitTask) -> Result<ExitCode, Box<dyn Display>> {
 }
 
 /// The cluster key to encrypt with, read from the same variables as a node's.
-pub(crate) fn key() -> Result<Option<ClusterKey>, ConfigError> {
+pub(crate) fn cluster_key() -> Result<Option<ClusterKey>, ConfigError> {
     let names = ["HEADCOUNT_KEYS", "HEADCOUNT_KEYS_FILE"];
     let variables = std::env::vars_os().filter(|(name, _)| names.iter().any(|known| name == known));
     Ok(Layers::new().environment(variables)?.finish()?.keys_in_use()?.into_iter().next())
 }
 
 /// Builds the packet: the data unchanged, or a JSON array of the event name and its data.
-fn packet(event: Option<&str>, data: Option<String>) -> Result<String, String> {
+fn build_packet(event: Option<&str>, data: Option<String>) -> Result<String, String> {
     let Some(event) = event else { return Ok(data.unwrap_or_default()) };
     if Emitter::RESERVED_EVENTS.contains(&event) {
         return Err(format!("the event name {event:?} is reserved by Socket.IO; choose another"));
@@ -69,13 +69,13 @@ mod tests {
 
     #[test]
     fn an_event_becomes_a_json_array_and_plain_data_is_sent_unchanged() {
-        let packet = |event, data: &str| packet(event, Some(data.to_owned()));
+        let packet = |event, data: &str| build_packet(event, Some(data.to_owned()));
         assert_eq!(packet(Some("score"), r#"{"n":1}"#).unwrap(), r#"["score",{"n":1}]"#);
         assert_eq!(
             packet(Some("say \"hi\""), " 12345678901234567890123 ").unwrap(),
             r#"["say \"hi\"",12345678901234567890123]"#
         );
-        assert_eq!(super::packet(Some("tick"), None).unwrap(), r#"["tick"]"#);
+        assert_eq!(build_packet(Some("tick"), None).unwrap(), r#"["tick"]"#);
         assert_eq!(packet(None, "{n:1}").unwrap(), "{n:1}");
         for wrong in ["{n:1}", "text", "", "1,2", "{\"n\":1"] {
             assert!(packet(Some("score"), wrong).unwrap_err().contains("not valid JSON"), "{wrong}");
@@ -84,9 +84,9 @@ mod tests {
 
     #[test]
     fn a_reserved_event_name_is_rejected() {
-        let refused = packet(Some("disconnect"), None).unwrap_err();
+        let refused = build_packet(Some("disconnect"), None).unwrap_err();
         assert!(refused.contains("\"disconnect\""), "{refused}");
         // Data without an event name is not specific to Socket.IO.
-        assert_eq!(packet(None, Some("disconnect".to_owned())).unwrap(), "disconnect");
+        assert_eq!(build_packet(None, Some("disconnect".to_owned())).unwrap(), "disconnect");
     }
 }

@@ -17,55 +17,55 @@ use headcount_cluster::ports;
 use indicatif::{HumanCount, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use tracing::warn;
 
-use crate::args::ImportTask;
-use crate::node::{Failure, STOPPED, failure, layers};
+use crate::args::ImportArgs;
+use crate::node::{CliError, EXIT_INTERRUPTED, failure, layers};
 use crate::signals::Signals;
 
 /// The node's name.
-const NAME: &str = "import";
+const NODE_NAME: &str = "import";
 
 /// The timeout for a peer to acknowledge a write.
-const CONFIRMED_IN: Duration = Duration::from_secs(10);
+const ACK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The gossip rounds to wait before comparing keys with the cluster's data. By then, writes that a recently killed
 /// import had sent to only one node have been replicated.
-const SETTLING_ROUNDS: u32 = 10;
+const CONVERGENCE_ROUNDS: u32 = 10;
 
 /// Copies a Redis database into a cluster.
 ///
 /// # Errors
 /// If the import fails, or some keys could not be imported.
-pub(crate) async fn run(task: &ImportTask) -> Result<ExitCode, Failure> {
+pub(crate) async fn run(args: &ImportArgs) -> Result<ExitCode, CliError> {
     let mut signals = Signals::new().map_err(|e| failure(format!("cannot listen for signals: {e}")))?;
-    let config = load(task).map_err(failure)?;
-    let redis = config.redis_options_at(&task.from).map_err(failure)?;
+    let config = load_config(args).map_err(failure)?;
+    let redis = config.redis_options_at(&args.from).map_err(failure)?;
     let mut import =
-        Import::from(redis).limits(config.presence_limits()).replace(task.replace).sorted_sets(task.sorted_sets);
-    if let Some(pattern) = &task.pattern {
+        Import::from(redis).limits(config.presence_limits()).replace(args.replace).sorted_sets(args.sorted_sets);
+    if let Some(pattern) = &args.pattern {
         import = import.pattern(pattern.as_bytes());
     }
-    let settling = config.gossip_interval * SETTLING_ROUNDS;
+    let convergence_wait = config.gossip_interval * CONVERGENCE_ROUNDS;
     let node = tokio::select! {
         biased;
-        signal = signals.next() => return Ok(stopped(signal, 0)),
-        node = join(task, config) => node?,
+        signal = signals.next() => return Ok(interrupted(signal, 0)),
+        node = join(args, config) => node?,
     };
-    let view = View::new();
+    let progress = Progress::new();
     let copied = tokio::select! {
         biased;
         signal = signals.next() => Err(signal),
-        copied = copy(&import, node.as_ref(), settling, &view) => Ok(copied),
+        copied = copy(&import, node.as_ref(), convergence_wait, &progress) => Ok(copied),
     };
     // Read the position first, because clearing the bar moves it to the end.
-    let done = view.bar.position();
-    view.bar.finish_and_clear();
+    let done = progress.bar.position();
+    progress.bar.finish_and_clear();
     if let Some(node) = node {
         leave(node).await;
     }
     match copied {
-        Err(signal) => Ok(stopped(signal, done)),
+        Err(signal) => Ok(interrupted(signal, done)),
         Ok(Ok(report)) => {
-            tell(&summary(&report, task.dry_run));
+            print(&summary(&report, args.dry_run));
             match report.refused() {
                 0 => Ok(ExitCode::SUCCESS),
                 refused => Err(failure(format!("{refused} of {} keys cannot be copied", report.seen()))),
@@ -73,7 +73,7 @@ pub(crate) async fn run(task: &ImportTask) -> Result<ExitCode, Failure> {
         }
         Ok(Err(failed)) => {
             if failed.report.seen() > 0 {
-                tell(&summary(&failed.report, task.dry_run));
+                print(&summary(&failed.report, args.dry_run));
             }
             Err(failure(failed))
         }
@@ -81,8 +81,8 @@ pub(crate) async fn run(task: &ImportTask) -> Result<ExitCode, Failure> {
 }
 
 /// Joins the cluster, unless this is a dry run.
-async fn join(task: &ImportTask, mut config: Config) -> Result<Option<Node>, Failure> {
-    if task.dry_run {
+async fn join(args: &ImportArgs, mut config: Config) -> Result<Option<Node>, CliError> {
+    if args.dry_run {
         return Ok(None);
     }
     if config.redis.url.is_some() {
@@ -104,13 +104,13 @@ async fn join(task: &ImportTask, mut config: Config) -> Result<Option<Node>, Fai
 async fn copy(
     import: &Import,
     node: Option<&Node>,
-    settling: Duration,
-    view: &View,
+    convergence_wait: Duration,
+    progress: &Progress,
 ) -> Result<ImportReport, ImportError> {
-    let show = |report: &ImportReport| view.show(report);
+    let show = |report: &ImportReport| progress.show(report);
     let Some(node) = node else { return import.dry_run(show).await };
-    tokio::time::sleep(settling).await;
-    import.run(&node.presence().acknowledged(Ack::Peers(1), CONFIRMED_IN), show).await
+    tokio::time::sleep(convergence_wait).await;
+    import.run(&node.presence().acknowledged(Ack::Peers(1), ACK_TIMEOUT), show).await
 }
 
 /// Leaves gracefully, even after a failure. Otherwise the node would be Down for a while, and its name unavailable to
@@ -122,25 +122,25 @@ async fn leave(node: Node) {
     }
 }
 
-fn stopped(signal: &str, keys: u64) -> ExitCode {
+fn interrupted(signal: &str, keys: u64) -> ExitCode {
     let again = "run the same command again to resume: it skips keys that are already copied";
     warn!("{signal}: the import stopped after {} keys; {again}", HumanCount(keys));
-    ExitCode::from(STOPPED)
+    ExitCode::from(EXIT_INTERRUPTED)
 }
 
 /// Loads the importer's settings. It may share a configuration file with a node, so it overrides the name and address.
-fn load(task: &ImportTask) -> Result<Config, ConfigError> {
-    let layers = layers(&task.cluster)?.flag("--name", Some(NAME))?;
-    if task.listen.is_some() {
-        return layers.flag("--listen", task.listen.as_deref())?.finish();
+fn load_config(args: &ImportArgs) -> Result<Config, ConfigError> {
+    let layers = layers(&args.cluster)?.flag("--name", Some(NODE_NAME))?;
+    if args.listen.is_some() {
+        return layers.flag("--listen", args.listen.as_deref())?.finish();
     }
     let config = layers.clone().flag("--listen", Some("127.0.0.1:0"))?.finish()?;
-    let listen = SocketAddr::new(reaching(&config.seeds).ip(), 0).to_string();
+    let listen = SocketAddr::new(local_addr_for(&config.seeds).ip(), 0).to_string();
     layers.flag("--listen", Some(&listen))?.finish()
 }
 
 /// The local address that routes to the first usable seed. No packet is sent.
-fn reaching(seeds: &[String]) -> SocketAddr {
+fn local_addr_for(seeds: &[String]) -> SocketAddr {
     let local = |seed: SocketAddr| {
         let any: SocketAddr = if seed.is_ipv4() { ([0; 4], 0).into() } else { ([0_u16; 8], 0).into() };
         let socket = UdpSocket::bind(any)?;
@@ -154,11 +154,11 @@ fn reaching(seeds: &[String]) -> SocketAddr {
 
 /// The progress display: a bar on a terminal, and nothing otherwise.
 #[derive(Debug)]
-struct View {
+struct Progress {
     bar: ProgressBar,
 }
 
-impl View {
+impl Progress {
     fn new() -> Self {
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
         bar.set_style(style("{spinner} {human_pos} keys  {per_sec}  {msg}"));
@@ -202,7 +202,7 @@ fn summary(report: &ImportReport, dry_run: bool) -> String {
         }
     }
     for (refusal, refused) in &report.refused {
-        let named: Vec<String> = refused.examples.iter().map(|key: &Bytes| reply::word(key)).collect();
+        let named: Vec<String> = refused.examples.iter().map(|key: &Bytes| reply::quote_if_needed(key)).collect();
         let more = if refused.count > named.len() as u64 { ", .." } else { "" };
         let _ =
             writeln!(text, "{} cannot be copied ({refusal}): {}{more}", HumanCount(refused.count), named.join(", "));
@@ -211,7 +211,7 @@ fn summary(report: &ImportReport, dry_run: bool) -> String {
 }
 
 /// Prints to standard output. A closed output is ignored, because the work is already done.
-fn tell(text: &str) {
+fn print(text: &str) {
     let _ = std::io::stdout().write_all(text.as_bytes());
 }
 
@@ -237,7 +237,7 @@ mod tests {
 
     #[test]
     fn the_importer_listens_on_loopback_for_local_or_unresolvable_seeds() {
-        assert!(reaching(&["127.0.0.1:7946".into()]).ip().is_loopback());
-        assert!(reaching(&["no such host:1".into()]).ip().is_loopback());
+        assert!(local_addr_for(&["127.0.0.1:7946".into()]).ip().is_loopback());
+        assert!(local_addr_for(&["no such host:1".into()]).ip().is_loopback());
     }
 }

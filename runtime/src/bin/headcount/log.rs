@@ -11,20 +11,20 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer as _};
 
-use crate::args::Task;
-use crate::lines::Lines;
+use crate::args::CliCommand;
+use crate::log_writer::LogWriter;
 
 /// Starts logging to `lines` at `level`, or at the subcommand's default level.
 ///
 /// # Errors
 /// A message if `level` is invalid.
-pub(crate) fn start(level: Option<&str>, task: &Task, lines: &Lines) -> Result<(), String> {
-    let level = level.unwrap_or(match task {
-        Task::Node(_) => "info",
+pub(crate) fn start(level: Option<&str>, command: &CliCommand, lines: &LogWriter) -> Result<(), String> {
+    let level = level.unwrap_or(match command {
+        CliCommand::Node(_) => "info",
         // These subcommands report their own results.
-        Task::Import(_) | Task::Emit(_) | Task::Ask(_) | Task::Keygen => "warn",
+        CliCommand::Import(_) | CliCommand::Emit(_) | CliCommand::Ask(_) | CliCommand::Keygen => "warn",
         // The demo narrates its own events, including the staged crash that would cause warnings.
-        Task::Demo(_) => "error",
+        CliCommand::Demo(_) => "error",
     });
     let lines = lines.clone();
     let to_stderr = tracing_subscriber::fmt::layer()
@@ -46,13 +46,13 @@ fn filter(level: &str) -> Result<EnvFilter, String> {
         "error" => "error".to_owned(),
         word @ ("warn" | "info" | "debug" | "trace") => format!("warn,headcount={word}"),
         // Any other single word would be parsed as a module name, which would silence the log.
-        _ if !level.contains('=') => return Err(bad(level)),
+        _ if !level.contains('=') => return Err(invalid_level(level)),
         _ => level.to_owned(),
     };
-    EnvFilter::builder().parse(directives).map_err(|_| bad(level))
+    EnvFilter::builder().parse(directives).map_err(|_| invalid_level(level))
 }
 
-fn bad(level: &str) -> String {
+fn invalid_level(level: &str) -> String {
     let level: String = level.chars().take(64).collect();
     format!(
         "invalid log level {level:?} (from --log or HEADCOUNT_LOG); use error, warn, info, debug, trace, off, or \

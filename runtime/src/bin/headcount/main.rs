@@ -17,15 +17,15 @@
 
 mod args;
 mod ask;
+mod backend;
 mod console;
 mod demo;
 mod emit;
 #[cfg(feature = "redis")]
 mod import;
-mod lines;
 mod log;
+mod log_writer;
 mod node;
-mod served;
 mod signals;
 
 use std::fmt::Display;
@@ -35,43 +35,43 @@ use std::process::ExitCode;
 use clap::Parser as _;
 use headcount::ClusterKey;
 
-use args::{Arguments, Task};
-use lines::Lines;
+use args::{Cli, CliCommand};
+use log_writer::LogWriter;
 
 fn main() -> ExitCode {
-    let arguments = Arguments::parse();
-    let mut lines = match Lines::to(std::io::stderr()) {
-        Ok(lines) => lines,
+    let cli = Cli::parse();
+    let mut log_writer = match LogWriter::spawn(std::io::stderr()) {
+        Ok(log_writer) => log_writer,
         Err(reason) => return failure(&format!("cannot start the logging thread: {reason}")),
     };
-    if let Err(reason) = log::start(arguments.log.as_deref(), &arguments.task, &lines) {
-        return usage(&reason);
+    if let Err(reason) = log::start(cli.log.as_deref(), &cli.command, &log_writer) {
+        return usage_error(&reason);
     }
     // The node has its own thread. This one runs the console or the demo's players.
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(reason) => return failure(&format!("cannot start the tokio runtime: {reason}")),
     };
-    let end = match arguments.task {
-        Task::Node(task) => runtime.block_on(node::run(&task)),
+    let result = match cli.command {
+        CliCommand::Node(subcommand) => runtime.block_on(node::run(&subcommand)),
         #[cfg(feature = "redis")]
-        Task::Import(task) => runtime.block_on(import::run(&task)),
+        CliCommand::Import(subcommand) => runtime.block_on(import::run(&subcommand)),
         #[cfg(not(feature = "redis"))]
-        Task::Import(_) => Err(node::failure(node::WITHOUT_REDIS)),
-        Task::Emit(task) => runtime.block_on(emit::run(task)),
-        Task::Ask(task) => runtime.block_on(ask::run(task)),
-        Task::Keygen => {
+        CliCommand::Import(_) => Err(node::failure(node::WITHOUT_REDIS)),
+        CliCommand::Emit(subcommand) => runtime.block_on(emit::run(subcommand)),
+        CliCommand::Ask(subcommand) => runtime.block_on(ask::run(subcommand)),
+        CliCommand::Keygen => {
             println!("{}", ClusterKey::generate().to_base64());
             Ok(ExitCode::SUCCESS)
         }
-        Task::Demo(task) => runtime.block_on(demo::run(&task)),
+        CliCommand::Demo(subcommand) => runtime.block_on(demo::run(&subcommand)),
     };
-    let code = end.unwrap_or_else(|reason| {
+    let code = result.unwrap_or_else(|reason| {
         // Use the log's writer, so that the error follows everything already logged.
-        let _ = lines.write_all(format!("error: {reason}\n").as_bytes());
+        let _ = log_writer.write_all(format!("error: {reason}\n").as_bytes());
         ExitCode::FAILURE
     });
-    lines.finish();
+    log_writer.finish();
     code
 }
 
@@ -81,7 +81,7 @@ fn failure(reason: &dyn Display) -> ExitCode {
     ExitCode::FAILURE
 }
 
-fn usage(reason: &dyn Display) -> ExitCode {
+fn usage_error(reason: &dyn Display) -> ExitCode {
     failure(reason);
     ExitCode::from(2)
 }

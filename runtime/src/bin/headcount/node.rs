@@ -12,16 +12,16 @@ use headcount::{NodeBuilder, NodeError};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use crate::args::{ClusterFlags, NodeTask};
-use crate::console::{Console, End, Input, Output};
-use crate::served::{Clustered, Served};
-use crate::signals::{Reloads, Signals};
+use crate::args::{ClusterFlags, NodeArgs};
+use crate::backend::{CliNode, ClusterNode};
+use crate::console::{Console, ConsoleExit, Input, Output};
+use crate::signals::{ReloadSignal, Signals};
 
 /// The timeout for flushing the last replies to standard output.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The exit code after an interruption, following the shell convention for Ctrl-C.
-pub(crate) const STOPPED: u8 = 130;
+pub(crate) const EXIT_INTERRUPTED: u8 = 130;
 
 /// The error if Redis is needed but the feature was not compiled in.
 #[cfg(not(feature = "redis"))]
@@ -29,35 +29,35 @@ pub(crate) const WITHOUT_REDIS: &str = "this binary was built without the cargo 
     Redis; rebuild it with the default features: cargo install --path runtime";
 
 /// A fatal error, printed as an `error:` line.
-pub(crate) type Failure = Box<dyn Display>;
+pub(crate) type CliError = Box<dyn Display>;
 
 /// Runs a node until it is asked to leave.
 ///
 /// # Errors
 /// If the node cannot start, or stops by itself.
-pub(crate) async fn run(task: &NodeTask) -> Result<ExitCode, Failure> {
+pub(crate) async fn run(args: &NodeArgs) -> Result<ExitCode, CliError> {
     let no_signals = |e| failure(format!("cannot listen for signals: {e}"));
     let mut signals = Signals::new().map_err(no_signals)?;
-    let reloads = Reloads::new().map_err(no_signals)?;
-    let config = load(task).map_err(failure)?;
-    warn_of_idle_redis_settings(&config);
+    let reloads = ReloadSignal::new().map_err(no_signals)?;
+    let config = load_config(args).map_err(failure)?;
+    warn_of_unused_redis_settings(&config);
     if config.redis.url.is_some() {
-        return Box::pin(over_redis(task, config, &mut signals, reloads)).await;
+        return Box::pin(over_redis(args, config, &mut signals, reloads)).await;
     }
     let (cluster, has_file) = (config.cluster.clone(), config.data_dir.is_some());
     let Some(node) = start(NodeBuilder::from(config).start(), &mut signals).await? else {
-        return Ok(ExitCode::from(STOPPED));
+        return Ok(ExitCode::from(EXIT_INTERRUPTED));
     };
-    let code = live(Clustered { node: node.clone(), cluster }, task, &mut signals, reloads).await?;
+    let code = run_until_shutdown(ClusterNode { node: node.clone(), cluster }, args, &mut signals, reloads).await?;
     if has_file && code == ExitCode::SUCCESS {
-        node.save(1, LAST_WORDS).await.map_err(failure)?;
+        node.save(1, FLUSH_TIMEOUT).await.map_err(failure)?;
     }
     Ok(code)
 }
 
-fn warn_of_idle_redis_settings(config: &Config) {
-    let idle = config.idle_of_redis();
-    if idle.is_empty() {
+fn warn_of_unused_redis_settings(config: &Config) {
+    let unused = config.idle_of_redis();
+    if unused.is_empty() {
         return;
     }
     let has_port = config.redis.url.is_none() && (config.resp.listen.is_some() || config.resp.unix_socket.is_some());
@@ -68,35 +68,40 @@ fn warn_of_idle_redis_settings(config: &Config) {
     };
     warn!(
         "these settings have no effect, because they apply only with `backend = \"redis\"`: {}{hint}",
-        idle.join(", ")
+        unused.join(", ")
     );
 }
 
 #[cfg(feature = "redis")]
 async fn over_redis(
-    task: &NodeTask,
+    args: &NodeArgs,
     config: Config,
     signals: &mut Signals,
-    reloads: Reloads,
-) -> Result<ExitCode, Failure> {
-    let idle = config.idle_over_redis();
-    if !idle.is_empty() {
+    reloads: ReloadSignal,
+) -> Result<ExitCode, CliError> {
+    let unused = config.idle_over_redis();
+    if !unused.is_empty() {
         warn!(
             "nodes on the Redis backend discover each other through Redis, so these settings have no effect: {}",
-            idle.join(", ")
+            unused.join(", ")
         );
     }
     let Some(options) = config.redis_options().map_err(failure)? else {
         unreachable!("this function is only called when a Redis address is configured");
     };
     match start(Box::pin(NodeBuilder::from(config).redis(options).start()), signals).await? {
-        Some(node) => live(node, task, signals, reloads).await,
-        None => Ok(ExitCode::from(STOPPED)),
+        Some(node) => run_until_shutdown(node, args, signals, reloads).await,
+        None => Ok(ExitCode::from(EXIT_INTERRUPTED)),
     }
 }
 
 #[cfg(not(feature = "redis"))]
-fn over_redis(_: &NodeTask, _: Config, _: &mut Signals, _: Reloads) -> std::future::Ready<Result<ExitCode, Failure>> {
+fn over_redis(
+    _: &NodeArgs,
+    _: Config,
+    _: &mut Signals,
+    _: ReloadSignal,
+) -> std::future::Ready<Result<ExitCode, CliError>> {
     std::future::ready(Err(failure(WITHOUT_REDIS)))
 }
 
@@ -104,7 +109,7 @@ fn over_redis(_: &NodeTask, _: Config, _: &mut Signals, _: Reloads) -> std::futu
 async fn start<N>(
     starting: impl Future<Output = Result<N, NodeError>>,
     signals: &mut Signals,
-) -> Result<Option<N>, Failure> {
+) -> Result<Option<N>, CliError> {
     tokio::select! {
         biased;
         signal = signals.next() => {
@@ -116,30 +121,30 @@ async fn start<N>(
 }
 
 /// Runs a started node until it leaves.
-async fn live(
-    node: impl Served,
-    task: &NodeTask,
+async fn run_until_shutdown(
+    node: impl CliNode,
+    args: &NodeArgs,
     signals: &mut Signals,
-    mut reloads: Reloads,
-) -> Result<ExitCode, Failure> {
+    mut reloads: ReloadSignal,
+) -> Result<ExitCode, CliError> {
     let output = Output::start();
-    let told = tokio::select! {
+    let cause = tokio::select! {
         biased;
-        signal = signals.next() => Told::Signal(signal),
-        reason = node.stopped() => Told::Stopped(reason),
+        signal = signals.next() => ShutdownCause::Signal(signal),
+        reason = node.stopped() => ShutdownCause::Stopped(reason),
         never = reloads.for_each(|| reload(&node)) => match never {},
-        told = serve(&node, !task.no_console, &output) => told,
+        cause = serve(&node, !args.no_console, &output) => cause,
     };
-    let end = match told {
-        Told::Signal(signal) => Ok(leave(node, signal, signals).await),
-        Told::Console(words) => Ok(leave(node, words, signals).await),
-        Told::Stopped(reason) => Err(failure(reason)),
+    let end = match cause {
+        ShutdownCause::Signal(signal) => Ok(leave(node, signal, signals).await),
+        ShutdownCause::Console(trigger) => Ok(leave(node, trigger, signals).await),
+        ShutdownCause::Stopped(reason) => Err(failure(reason)),
     };
-    output.finish(LAST_WORDS).await;
+    output.finish(FLUSH_TIMEOUT).await;
     end
 }
 
-fn reload(node: &impl Served) {
+fn reload(node: &impl CliNode) {
     match node.reload_tls() {
         Ok(true) => info!("SIGHUP: the TLS certificate was reloaded, and new Redis connections use it"),
         Ok(false) => info!("SIGHUP: this node has no TLS certificate to reload; send SIGTERM to stop it"),
@@ -148,23 +153,23 @@ fn reload(node: &impl Served) {
 }
 
 /// What triggered the shutdown.
-enum Told {
+enum ShutdownCause {
     Signal(&'static str),
     Console(&'static str),
     Stopped(String),
 }
 
 /// Loads the file, the environment and the flags, in increasing order of precedence.
-fn load(task: &NodeTask) -> Result<Config, ConfigError> {
-    layers(&task.cluster)?
-        .flag("--name", task.name.as_deref())?
-        .flag("--listen", task.listen.as_deref())?
-        .flag("--http", task.http.as_deref())?
-        .flag("--resp-listen", task.resp_listen.as_deref())?
-        .flag("--require-join", task.require_join.as_deref())?
-        .flag("--fleet-size", task.fleet_size.as_deref())?
-        .flag("--data-dir", task.data_dir.as_deref())?
-        .flag("--backend", task.backend.as_deref())?
+fn load_config(args: &NodeArgs) -> Result<Config, ConfigError> {
+    layers(&args.cluster)?
+        .flag("--name", args.name.as_deref())?
+        .flag("--listen", args.listen.as_deref())?
+        .flag("--http", args.http.as_deref())?
+        .flag("--resp-listen", args.resp_listen.as_deref())?
+        .flag("--require-join", args.require_join.as_deref())?
+        .flag("--fleet-size", args.fleet_size.as_deref())?
+        .flag("--data-dir", args.data_dir.as_deref())?
+        .flag("--backend", args.backend.as_deref())?
         .finish()
 }
 
@@ -187,27 +192,27 @@ pub(crate) fn layers(flags: &ClusterFlags) -> Result<Layers, ConfigError> {
 /// Prints the `ready` line and runs the console until it ends. Data commands wait until the node is ready, because they
 /// could otherwise read incomplete data. `MEMBERS`, `STATS` and `QUIT` do not wait, so that an operator can investigate
 /// a slow start.
-async fn serve(node: &impl Served, with_console: bool, output: &Output) -> Told {
+async fn serve(node: &impl CliNode, with_console: bool, output: &Output) -> ShutdownCause {
     // Start reading first, so that input typed during startup is not lost in the terminal's line buffer.
     let input = with_console.then(Input::start);
-    let (told, ready) = watch::channel(false);
+    let (ready_sender, ready) = watch::channel(false);
     let announce = async {
         match node.ready().await {
-            Ok(words) => output.print(format!("ready {words}\n")).await,
-            Err(reason) => return Told::Stopped(reason),
+            Ok(details) => output.print(format!("ready {details}\n")).await,
+            Err(reason) => return ShutdownCause::Stopped(reason),
         }
-        told.send_replace(true);
+        ready_sender.send_replace(true);
         std::future::pending().await
     };
-    let answer = async {
+    let console = async {
         if let Some(input) = input {
             if input.is_terminal() {
                 info!("type HELP for the commands, Ctrl-D to leave");
             }
             match Console::new(node, output, ready).run(input).await {
-                End::Quit => return Told::Console("QUIT"),
-                End::TerminalClosed => return Told::Console("Ctrl-D"),
-                End::InputClosed => {
+                ConsoleExit::Quit => return ShutdownCause::Console("QUIT"),
+                ConsoleExit::TerminalClosed => return ShutdownCause::Console("Ctrl-D"),
+                ConsoleExit::InputClosed => {
                     info!("the console's input has ended; the node keeps running until it receives a signal")
                 }
             }
@@ -217,28 +222,28 @@ async fn serve(node: &impl Served, with_console: bool, output: &Output) -> Told 
     tokio::select! {
         biased;
         failed = announce => failed,
-        ended = answer => ended,
+        ended = console => ended,
     }
 }
 
 /// Leaves gracefully. A second signal aborts the leave immediately.
-async fn leave(node: impl Served, told: &str, signals: &mut Signals) -> ExitCode {
-    info!("{told}: leaving");
+async fn leave(node: impl CliNode, cause: &str, signals: &mut Signals) -> ExitCode {
+    info!("{cause}: leaving");
     tokio::select! {
         biased;
-        signal = signals.next_again() => {
+        signal = signals.next_repeat() => {
             warn!("{signal} again: exiting without waiting for peers");
-            ExitCode::from(STOPPED)
+            ExitCode::from(EXIT_INTERRUPTED)
         }
-        undone = node.leave() => {
-            if let Some(undone) = undone {
-                warn!("{undone}");
+        warning = node.leave() => {
+            if let Some(warning) = warning {
+                warn!("{warning}");
             }
             ExitCode::SUCCESS
         }
     }
 }
 
-pub(crate) fn failure(reason: impl Display + 'static) -> Failure {
+pub(crate) fn failure(reason: impl Display + 'static) -> CliError {
     Box::new(reason)
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 
 /// Signals within this interval count as one request, because a supervisor may signal the process and then its group.
-const ONE_REQUEST: Duration = Duration::from_millis(500);
+const DEBOUNCE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The signals that request a shutdown.
 #[derive(Debug)]
@@ -58,8 +58,8 @@ impl Signals {
 
 impl Signals {
     /// Waits for a second shutdown request, ignoring duplicates of the first signal.
-    pub(crate) async fn next_again(&mut self) -> &'static str {
-        tokio::time::sleep(ONE_REQUEST).await;
+    pub(crate) async fn next_repeat(&mut self) -> &'static str {
+        tokio::time::sleep(DEBOUNCE_INTERVAL).await;
         while self.next().now_or_never().is_some() {}
         self.next().await
     }
@@ -67,12 +67,12 @@ impl Signals {
 
 /// Requests to reload the TLS certificate: SIGHUP, which no longer ends the process once this exists.
 #[derive(Debug)]
-pub(crate) struct Reloads {
+pub(crate) struct ReloadSignal {
     #[cfg(unix)]
     hangup: tokio::signal::unix::Signal,
 }
 
-impl Reloads {
+impl ReloadSignal {
     /// Installs the signal handler.
     #[cfg_attr(not(unix), allow(clippy::unnecessary_wraps))]
     pub(crate) fn new() -> io::Result<Self> {

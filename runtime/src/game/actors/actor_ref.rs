@@ -10,8 +10,8 @@ use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::router::Door;
-use super::wire::Call;
+use super::router::ActorRouter;
+use super::wire::ActorCall;
 use super::{ActorError, Actors, Hosted, Updates};
 
 /// A location-transparent reference to one actor. Clones are cheap and can be used from any thread.
@@ -29,7 +29,7 @@ impl<A: Hosted> ActorRef<A> {
     /// Returns the node that runs or last ran the actor according to the local replica, or `None` if the actor does not
     /// exist.
     pub fn node(&self) -> Option<NodeId> {
-        Some(self.actors.door.kind.claim(&self.id).ok()??.node)
+        Some(self.actors.router.kind.claim(&self.id).ok()??.node)
     }
 
     /// Sends a message and waits for the reply, retrying while the actor moves. The message is handled at most once.
@@ -41,8 +41,8 @@ impl<A: Hosted> ActorRef<A> {
         A: Handler<M>,
         M: Message<Result: DeserializeOwned + Send> + Serialize + Send + 'static,
     {
-        let Actors { door, cells } = &self.actors;
-        let (name, deadline) = (cells.calls.name_of::<M>()?, Instant::now() + door.within);
+        let Actors { router, cells } = &self.actors;
+        let (name, deadline) = (cells.calls.name_of::<M>()?, Instant::now() + router.timeout);
         if let Some(cell) = cells.get(&self.id) {
             let (reply, replied) = oneshot::channel();
             cell.push(Box::new(move |turn| match turn {
@@ -53,11 +53,11 @@ impl<A: Hosted> ActorRef<A> {
                 Ok(Ok(Ok(value))) => return Ok(value),
                 Ok(Ok(Err(unhandled))) => unhandled,
                 Ok(Err(_)) => return Err(ActorError::unknown(&self.id, "its handler panicked or was stopped")),
-                Err(_) => return Err(ActorError::unknown(&self.id, format!("timed out after {:?}", door.within))),
+                Err(_) => return Err(ActorError::unknown(&self.id, format!("timed out after {:?}", router.timeout))),
             };
         }
         let json = encode(&message)?;
-        self.ask_through(&door.timeout(deadline - Instant::now()), name, &json).await
+        self.ask_via(&router.timeout(deadline - Instant::now()), name, &json).await
     }
 
     /// Like [`ask`](Self::ask), for a message given by its registered name and a value that serializes to its JSON.
@@ -66,7 +66,7 @@ impl<A: Hosted> ActorRef<A> {
         name: &str,
         message: &impl Serialize,
     ) -> Result<R, ActorError> {
-        self.ask_through(&self.actors.door, name, &encode(message)?).await
+        self.ask_via(&self.actors.router, name, &encode(message)?).await
     }
 
     /// Sends a message without waiting. Delivery is at most once: the message is lost if the actor is moving or its
@@ -88,7 +88,7 @@ impl<A: Hosted> ActorRef<A> {
 
     /// Like [`tell`](Self::tell), for a message given by its registered name and a value that serializes to its JSON.
     pub fn tell_by_name(&self, name: &str, message: &impl Serialize) -> Result<(), ActorError> {
-        self.actors.door.tell(&self.id, Call::Message(name), &encode(message)?)
+        self.actors.router.tell(&self.id, ActorCall::Message(name), &encode(message)?)
     }
 
     /// Subscribes to the events that the actor emits from now on, without taking a seat.
@@ -96,13 +96,18 @@ impl<A: Hosted> ActorRef<A> {
     /// # Errors
     /// [`ActorError::NoSuchActor`], [`ActorError::NotReached`], [`ActorError::Node`].
     pub async fn follow(&self) -> Result<Updates<A::Event>, ActorError> {
-        Updates::open(&self.actors.door, &self.id, None).await
+        Updates::open(&self.actors.router, &self.id, None).await
     }
 
-    async fn ask_through<R: DeserializeOwned>(&self, door: &Door, name: &str, json: &[u8]) -> Result<R, ActorError> {
-        let reply = door.call(&self.id, Call::Message(name), json).await?;
-        let other_type = |error| ActorError::unknown(&self.id, format!("its reply has an unexpected type: {error}"));
-        serde_json::from_slice(&reply).map_err(other_type)
+    async fn ask_via<R: DeserializeOwned>(
+        &self,
+        router: &ActorRouter,
+        name: &str,
+        json: &[u8],
+    ) -> Result<R, ActorError> {
+        let reply = router.call(&self.id, ActorCall::Message(name), json).await?;
+        let type_mismatch = |error| ActorError::unknown(&self.id, format!("its reply has an unexpected type: {error}"));
+        serde_json::from_slice(&reply).map_err(type_mismatch)
     }
 }
 

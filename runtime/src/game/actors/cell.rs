@@ -9,174 +9,183 @@ use std::task::Waker;
 
 use parking_lot::{Mutex, RwLock};
 
-use super::kind::Kind;
-use super::placement_record::Claim;
-use super::wire::Verdict;
+use super::kind::ActorKind;
+use super::placement_record::PlacementClaim;
+use super::wire::CallStatus;
 use super::{Calls, Here, Hosted};
-use crate::game::lease::renewal::Term;
+use crate::game::lease::renewal::LeaseTerm;
 
 /// The actors of one kind on this node.
-pub(super) struct Cells<A: Hosted> {
+pub(super) struct ActorCells<A: Hosted> {
     pub(super) calls: Calls<A>,
-    pub(super) by_id: RwLock<BTreeMap<Arc<str>, Arc<Cell<A>>>>,
+    pub(super) by_id: RwLock<BTreeMap<Arc<str>, Arc<ActorCell<A>>>>,
 }
 
-impl<A: Hosted> Cells<A> {
-    pub(super) fn of(kind: &Kind) -> Arc<Self> {
-        kind.site.part(&kind.name, || Self { calls: Calls::of_actor(), by_id: RwLock::default() })
+impl<A: Hosted> ActorCells<A> {
+    pub(super) fn for_kind(kind: &ActorKind) -> Arc<Self> {
+        kind.services.shared_instance(&kind.name, || Self { calls: Calls::for_actor(), by_id: RwLock::default() })
     }
 
-    pub(super) fn get(&self, id: &str) -> Option<Arc<Cell<A>>> {
+    pub(super) fn get(&self, id: &str) -> Option<Arc<ActorCell<A>>> {
         self.by_id.read().get(id).cloned()
     }
 }
 
 /// A job's exclusive access to the actor.
-pub(super) struct Turn<'a, A: Hosted> {
+pub(super) struct ActorTurn<'a, A: Hosted> {
     pub(super) actor: &'a mut A,
     pub(super) ctx: &'a mut actix::Context<A>,
     pub(super) here: &'a Here<A>,
 }
 
 /// A queued call. It is invoked with access to the actor, or with the reason why it was rejected.
-pub(super) type Job<A> = Box<dyn FnOnce(Result<Turn<'_, A>, Verdict>) + Send>;
+pub(super) type Job<A> = Box<dyn FnOnce(Result<ActorTurn<'_, A>, CallStatus>) + Send>;
 
 /// The state that the host requests. It only advances, in the order of the variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Wish {
+pub(super) enum DesiredState {
     Run,
     /// Start no more jobs, send the outstanding replies, then move.
-    Finish,
+    Drain,
     /// Take a snapshot and move.
     Move,
     /// Stop without a snapshot.
-    Vanish,
+    Abort,
 }
 
 /// How an actor exited on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Exit {
+pub(super) enum ExitReason {
     Ended,
     Moved,
-    Vanished,
+    Aborted,
     /// The error message, and the number of consecutive failed starts.
     Failed(Box<str>, u8),
 }
 
-pub(super) struct Cell<A: Hosted> {
+pub(super) struct ActorCell<A: Hosted> {
     pub(super) id: Arc<str>,
-    pub(super) kind: Arc<Kind>,
-    inside: Mutex<Inside<A>>,
+    pub(super) kind: Arc<ActorKind>,
+    state: Mutex<CellState<A>>,
 }
 
-struct Inside<A: Hosted> {
+struct CellState<A: Hosted> {
     jobs: VecDeque<Job<A>>,
     waker: Waker,
-    claim: Claim,
-    term: Arc<Term>,
-    wish: Wish,
-    exit: Option<Exit>,
+    claim: PlacementClaim,
+    term: Arc<LeaseTerm>,
+    desired: DesiredState,
+    exit: Option<ExitReason>,
 }
 
-impl<A: Hosted> Cell<A> {
-    pub(super) fn new(id: Arc<str>, kind: Arc<Kind>, claim: Claim, term: Arc<Term>) -> Self {
-        let inside =
-            Inside { jobs: VecDeque::new(), waker: Waker::noop().clone(), claim, term, wish: Wish::Run, exit: None };
-        Self { id, kind, inside: Mutex::new(inside) }
+impl<A: Hosted> ActorCell<A> {
+    pub(super) fn new(id: Arc<str>, kind: Arc<ActorKind>, claim: PlacementClaim, term: Arc<LeaseTerm>) -> Self {
+        let state = CellState {
+            jobs: VecDeque::new(),
+            waker: Waker::noop().clone(),
+            claim,
+            term,
+            desired: DesiredState::Run,
+            exit: None,
+        };
+        Self { id, kind, state: Mutex::new(state) }
     }
 
     pub(super) fn push(&self, job: Job<A>) {
-        let (mut inside, limit) = (self.inside.lock(), self.kind.site.exchange.limits().max_handled_requests);
-        let refusal = if inside.exit.is_some() || inside.wish > Wish::Run {
-            inside.refusal()
-        } else if inside.jobs.len() >= limit {
-            Verdict::Later(format!("its mailbox has reached the limit of {limit} calls (max_handled_requests)"))
+        let (mut state, limit) = (self.state.lock(), self.kind.services.dispatcher.limits().max_handled_requests);
+        let rejection = if state.exit.is_some() || state.desired > DesiredState::Run {
+            state.rejection()
+        } else if state.jobs.len() >= limit {
+            CallStatus::Retry(format!("its mailbox has reached the limit of {limit} calls (max_handled_requests)"))
         } else {
-            inside.jobs.push_back(job);
-            let waker = inside.waker.clone();
-            drop(inside);
+            state.jobs.push_back(job);
+            let waker = state.waker.clone();
+            drop(state);
             return waker.wake();
         };
-        drop(inside);
-        job(Err(refusal));
+        drop(state);
+        job(Err(rejection));
     }
 
     /// Returns the next job, if the actor may start one.
     pub(super) fn pop(&self) -> Option<Job<A>> {
-        let mut inside = self.inside.lock();
-        let may_begin = !inside.jobs.is_empty() && inside.wish == Wish::Run && inside.term.holds();
-        may_begin.then(|| inside.jobs.pop_front())?
+        let mut state = self.state.lock();
+        let can_start = !state.jobs.is_empty() && state.desired == DesiredState::Run && state.term.is_valid();
+        can_start.then(|| state.jobs.pop_front())?
     }
 
     /// Returns the requested state and the current epoch, or `None` while the actor must pause for lack of a lease.
-    pub(super) fn poll_wish(&self, waker: &Waker) -> Option<(Wish, u64)> {
-        let mut inside = self.inside.lock();
-        inside.waker.clone_from(waker);
-        let wish =
-            if inside.term.holds() { Some(inside.wish) } else { (inside.wish > Wish::Run).then_some(Wish::Vanish) };
-        wish.map(|wish| (wish, inside.claim.epoch))
+    pub(super) fn poll_desired(&self, waker: &Waker) -> Option<(DesiredState, u64)> {
+        let mut state = self.state.lock();
+        state.waker.clone_from(waker);
+        let desired = if state.term.is_valid() {
+            Some(state.desired)
+        } else {
+            (state.desired > DesiredState::Run).then_some(DesiredState::Abort)
+        };
+        desired.map(|desired| (desired, state.claim.epoch))
     }
 
     /// Whether the actor may write snapshots and emit events.
-    pub(super) fn may_act(&self) -> bool {
-        let inside = self.inside.lock();
-        inside.exit.is_none() && inside.wish != Wish::Vanish && inside.term.holds()
+    pub(super) fn can_act(&self) -> bool {
+        let state = self.state.lock();
+        state.exit.is_none() && state.desired != DesiredState::Abort && state.term.is_valid()
     }
 
     pub(super) fn is_moving(&self) -> bool {
-        self.inside.lock().wish > Wish::Run
+        self.state.lock().desired > DesiredState::Run
     }
 
-    pub(super) fn wish(&self, wish: Wish) {
-        self.change(|inside| inside.wish = inside.wish.max(wish));
+    pub(super) fn request_state(&self, desired: DesiredState) {
+        self.update(|state| state.desired = state.desired.max(desired));
     }
 
     /// Resumes the actor under a new claim and term.
-    pub(super) fn resume(&self, claim: Claim, term: Arc<Term>) {
-        self.change(|inside| (inside.claim, inside.term) = (claim, term));
+    pub(super) fn resume(&self, claim: PlacementClaim, term: Arc<LeaseTerm>) {
+        self.update(|state| (state.claim, state.term) = (claim, term));
     }
 
     pub(super) fn wake(&self) {
-        self.change(|_| ());
+        self.update(|_| ());
     }
 
     /// Returns the queued jobs to their callers, which can retry on the actor's new host.
-    pub(super) fn turn_away(&self) {
-        let (jobs, refusal) = {
-            let mut inside = self.inside.lock();
-            (std::mem::take(&mut inside.jobs), inside.refusal())
+    pub(super) fn reject_queued(&self) {
+        let (jobs, rejection) = {
+            let mut state = self.state.lock();
+            (std::mem::take(&mut state.jobs), state.rejection())
         };
         for job in jobs {
-            job(Err(refusal.clone()));
+            job(Err(rejection.clone()));
         }
     }
 
-    pub(super) fn note_exit(&self, exit: Exit) {
-        self.inside.lock().exit.get_or_insert(exit);
-        self.turn_away();
+    pub(super) fn record_exit(&self, exit: ExitReason) {
+        self.state.lock().exit.get_or_insert(exit);
+        self.reject_queued();
     }
 
-    pub(super) fn exit(&self) -> Option<Exit> {
-        self.inside.lock().exit.clone()
+    pub(super) fn exit(&self) -> Option<ExitReason> {
+        self.state.lock().exit.clone()
     }
 
-    pub(super) fn claim(&self) -> Claim {
-        self.inside.lock().claim.clone()
+    pub(super) fn claim(&self) -> PlacementClaim {
+        self.state.lock().claim.clone()
     }
 
-    fn change(&self, change: impl FnOnce(&mut Inside<A>)) {
-        let mut inside = self.inside.lock();
-        change(&mut inside);
-        inside.waker.wake_by_ref();
+    fn update(&self, change: impl FnOnce(&mut CellState<A>)) {
+        let mut state = self.state.lock();
+        change(&mut state);
+        state.waker.wake_by_ref();
     }
 }
 
-impl<A: Hosted> Inside<A> {
-    fn refusal(&self) -> Verdict {
+impl<A: Hosted> CellState<A> {
+    fn rejection(&self) -> CallStatus {
         match &self.exit {
-            Some(Exit::Ended) => Verdict::Ended,
-            None if !self.term.holds() => Verdict::Later("its host has lost its lease".to_owned()),
-            None | Some(Exit::Moved | Exit::Vanished | Exit::Failed(..)) => Verdict::moving(),
+            Some(ExitReason::Ended) => CallStatus::Ended,
+            None if !self.term.is_valid() => CallStatus::Retry("its host has lost its lease".to_owned()),
+            None | Some(ExitReason::Moved | ExitReason::Aborted | ExitReason::Failed(..)) => CallStatus::moving(),
         }
     }
 }

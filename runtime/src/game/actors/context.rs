@@ -10,46 +10,47 @@ use headcount_cluster::NodeId;
 use headcount_presence::{ClusterPresence, Error};
 use tokio::time::{Instant, sleep};
 
-use super::cell::Cell;
+use super::cell::ActorCell;
 use super::seat_assignment::Seating;
-use super::wire::News;
+use super::wire::EventHeader;
 use super::{Actors, Hosted};
 use crate::game::leaderboard::award::award;
 use crate::game::lease::RETRY_BACKOFF;
 
 /// The value that a host shares with all its actors.
-pub(super) type Data = Arc<dyn Any + Send + Sync>;
+pub(super) type HostData = Arc<dyn Any + Send + Sync>;
 
 /// A hosted actor's handle to the cluster, passed to [`Hosted::begin`]. Clones are cheap.
 #[doc(alias = "ActorContext")]
-pub struct Here<A: Hosted>(pub(super) Rc<Place<A>>);
+pub struct Here<A: Hosted>(pub(super) Rc<HereInner<A>>);
 
-pub(super) struct Place<A: Hosted> {
-    pub(super) cell: Arc<Cell<A>>,
+pub(super) struct HereInner<A: Hosted> {
+    pub(super) cell: Arc<ActorCell<A>>,
     pub(super) seating: RefCell<Seating>,
-    pub(super) wants_save: Flag<bool>,
-    pub(super) saved_at: Flag<Option<Instant>>,
+    pub(super) wants_snapshot: Flag<bool>,
+    pub(super) last_snapshot_at: Flag<Option<Instant>>,
     /// The number of handlers that have not replied yet.
-    pub(super) owed: Flag<u32>,
-    data: Data,
-    pub(super) has_warned_of_save: Flag<bool>,
+    pub(super) pending_replies: Flag<u32>,
+    data: HostData,
+    pub(super) has_warned_of_snapshot: Flag<bool>,
     has_warned_of_event: Flag<bool>,
 }
 
 /// A guard for an outstanding reply. It delays a move of the actor, up to a timeout.
-pub(super) struct Owing<A: Hosted>(Here<A>);
+pub(super) struct ReplyGuard<A: Hosted>(Here<A>);
 
 impl<A: Hosted> Here<A> {
-    pub(super) fn new(cell: Arc<Cell<A>>, seating: Seating, data: Data) -> Self {
-        let (wants_save, saved_at, owed, has_warned_of_save, has_warned_of_event) = Default::default();
-        Self(Rc::new(Place {
+    pub(super) fn new(cell: Arc<ActorCell<A>>, seating: Seating, data: HostData) -> Self {
+        let (wants_snapshot, last_snapshot_at, pending_replies, has_warned_of_snapshot, has_warned_of_event) =
+            Default::default();
+        Self(Rc::new(HereInner {
             cell,
             seating: RefCell::new(seating),
-            wants_save,
-            saved_at,
-            owed,
+            wants_snapshot,
+            last_snapshot_at,
+            pending_replies,
             data,
-            has_warned_of_save,
+            has_warned_of_snapshot,
             has_warned_of_event,
         }))
     }
@@ -67,15 +68,16 @@ impl<A: Hosted> Here<A> {
 
     /// The name of the node that runs the actor.
     pub fn node(&self) -> &NodeId {
-        &self.0.cell.kind.site.me
+        &self.0.cell.kind.services.me
     }
 
     /// Sends an event to the actor's players and followers, on all nodes.
     pub fn emit(&self, event: &A::Event) {
-        if self.0.cell.may_act() {
+        if self.0.cell.can_act() {
             let json = serde_json::to_vec(event).map_err(|error| error.to_string());
-            let sent = json
-                .and_then(|json| self.0.cell.kind.publish(self.id(), &News::Event, &json).map_err(|it| it.to_string()));
+            let sent = json.and_then(|json| {
+                self.0.cell.kind.publish(self.id(), &EventHeader::Event, &json).map_err(|it| it.to_string())
+            });
             self.warn_once(&self.0.has_warned_of_event, "an event was not sent", sent);
         }
     }
@@ -83,7 +85,7 @@ impl<A: Hosted> Here<A> {
     /// Requests a snapshot. The host takes it after the handler returns, but no sooner than one second after the
     /// previous one.
     pub fn save(&self) {
-        if !self.0.wants_save.replace(true) {
+        if !self.0.wants_snapshot.replace(true) {
             self.0.cell.wake();
         }
     }
@@ -107,15 +109,20 @@ impl<A: Hosted> Here<A> {
 
     /// Awards points on a [leaderboard](crate::Leaderboard::award), at most once for this actor and player, even across
     /// failovers. Transient errors, such as those during membership changes, are retried.
-    pub fn award(&self, ranking: &str, player: &str, points: i64) -> impl Future<Output = Result<i64, Error>> + use<A> {
+    pub fn award(
+        &self,
+        leaderboard: &str,
+        player: &str,
+        points: i64,
+    ) -> impl Future<Output = Result<i64, Error>> + use<A> {
         // Take a snapshot without the usual delay, so that the next host sees the same winner.
-        self.0.saved_at.set(None);
+        self.0.last_snapshot_at.set(None);
         self.save();
-        let (presence, birth) = (self.presence(), self.0.cell.claim().birth);
-        let (ranking, player, mut backoff) = (ranking.to_owned(), player.to_owned(), RETRY_BACKOFF);
+        let (presence, creation_id) = (self.presence(), self.0.cell.claim().creation_id);
+        let (leaderboard, player, mut backoff) = (leaderboard.to_owned(), player.to_owned(), RETRY_BACKOFF);
         async move {
             loop {
-                match award(&presence, &ranking, &player, &birth, points).await {
+                match award(&presence, &leaderboard, &player, &creation_id, points).await {
                     Err(Error::TryAgain(_) | Error::OutcomeUnknown | Error::NotConfirmed { .. }) => {
                         sleep(backoff.next_span()).await;
                     }
@@ -127,12 +134,12 @@ impl<A: Hosted> Here<A> {
 
     /// Returns a handle to the node's data and pub/sub.
     pub fn presence(&self) -> ClusterPresence {
-        ClusterPresence::new(self.0.cell.kind.site.presence.shared())
+        ClusterPresence::new(self.0.cell.kind.services.presence.shared())
     }
 
     /// Returns a handle to the actors of a kind, like [`Node::actors`](crate::Node::actors).
     pub fn actors<B: Hosted>(&self, kind: &str) -> Actors<B> {
-        Actors::new(&self.0.cell.kind.site, kind)
+        Actors::new(&self.0.cell.kind.services, kind)
     }
 
     /// Returns the value that this host passed to [`Actors::host_with`], if it has type `T`.
@@ -140,9 +147,9 @@ impl<A: Hosted> Here<A> {
         self.0.data.downcast_ref()
     }
 
-    pub(super) fn owe(&self) -> Owing<A> {
-        self.0.owed.update(|owed| owed + 1);
-        Owing(self.clone())
+    pub(super) fn reply_guard(&self) -> ReplyGuard<A> {
+        self.0.pending_replies.update(|pending_replies| pending_replies + 1);
+        ReplyGuard(self.clone())
     }
 
     pub(super) fn warn_once(&self, has_warned: &Flag<bool>, what: &str, outcome: Result<(), String>) {
@@ -156,12 +163,12 @@ impl<A: Hosted> Here<A> {
     }
 }
 
-impl<A: Hosted> Drop for Owing<A> {
+impl<A: Hosted> Drop for ReplyGuard<A> {
     fn drop(&mut self) {
-        let place = &self.0.0;
-        place.owed.update(|owed| owed - 1);
-        if place.owed.get() == 0 {
-            place.cell.wake();
+        let inner = &self.0.0;
+        inner.pending_replies.update(|pending_replies| pending_replies - 1);
+        if inner.pending_replies.get() == 0 {
+            inner.cell.wake();
         }
     }
 }

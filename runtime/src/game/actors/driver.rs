@@ -16,32 +16,32 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use super::cell::{Turn, Wish};
-use super::wire::{News, SeatCall};
+use super::cell::{ActorTurn, DesiredState};
+use super::wire::{EventHeader, SeatCall};
 use super::{Here, Hosted};
-use crate::game::lease::at_once;
+use crate::game::lease::expect_ready;
 
 /// The minimum interval between snapshots, which are replicated to every node. Seat changes bypass it.
-const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How many jobs run before the driver yields to timers and other actors.
-const JOBS_IN_A_ROW: usize = 64;
+const MAX_JOBS_PER_POLL: usize = 64;
 
 pub(super) struct Driver<A: Hosted> {
     here: Here<A>,
-    steering: Rc<Steering>,
+    state: Rc<DriverState>,
     timer: Option<Pin<Box<Sleep>>>,
     /// Watches the players' ephemeral entries.
     watch: Option<Box<Watch>>,
 }
 
 /// State shared between the actor's task and its driver.
-pub(super) struct Steering {
-    pub(super) wish: Flag<Wish>,
+pub(super) struct DriverState {
+    pub(super) desired: Flag<DesiredState>,
     pub(super) epoch: Flag<u64>,
     pub(super) has_moved: Flag<bool>,
     /// Whether a job has run. If so, a panic may have been caused by a message, which is not redelivered.
-    pub(super) has_had_job: Flag<bool>,
+    pub(super) has_run_job: Flag<bool>,
 }
 
 impl<A: Hosted> ActorFuture<A> for Driver<A> {
@@ -54,20 +54,20 @@ impl<A: Hosted> ActorFuture<A> for Driver<A> {
         context: &mut Context<'_>,
     ) -> Poll<()> {
         let here = &self.here.clone();
-        for _ in 0..JOBS_IN_A_ROW {
-            let mut turn = Turn { actor, ctx, here };
+        for _ in 0..MAX_JOBS_PER_POLL {
+            let mut turn = ActorTurn { actor, ctx, here };
             if !turn.ctx.waiting() {
-                self.attend_seats(&mut turn, context);
+                self.poll_seats(&mut turn, context);
             }
-            turn.save_if_due();
+            turn.snapshot_if_due();
             if turn.ctx.waiting() {
                 return Poll::Pending;
             }
             let Some(job) = here.0.cell.pop() else {
-                self.rest(&mut turn, context);
+                self.poll_idle(&mut turn, context);
                 return Poll::Pending;
             };
-            self.steering.has_had_job.set(true);
+            self.state.has_run_job.set(true);
             job(Ok(turn));
         }
         context.waker().wake_by_ref();
@@ -76,57 +76,62 @@ impl<A: Hosted> ActorFuture<A> for Driver<A> {
 }
 
 impl<A: Hosted> Driver<A> {
-    pub(super) fn new(here: Here<A>, steering: Rc<Steering>) -> Self {
-        Self { here, steering, timer: None, watch: None }
+    pub(super) fn new(here: Here<A>, state: Rc<DriverState>) -> Self {
+        Self { here, state, timer: None, watch: None }
     }
 
-    fn attend_seats(&mut self, turn: &mut Turn<'_, A>, context: &mut Context<'_>) {
+    fn poll_seats(&mut self, turn: &mut ActorTurn<'_, A>, context: &mut Context<'_>) {
         let (cell, mut seating) = (&self.here.0.cell, self.here.0.seating.borrow_mut());
         if seating.is_empty() {
-            (self.watch, seating.due_at) = (None, None);
-            if std::mem::take(&mut seating.needs_review) && seating.pool.is_some() {
+            (self.watch, seating.next_expiry) = (None, None);
+            if std::mem::take(&mut seating.needs_expiry_check) && seating.pool.is_some() {
                 turn.ctx.stop();
             }
             return;
         }
         while self.watch.as_mut().is_some_and(|watch| matches!(watch.poll_next_unpin(context), Poll::Ready(Some(_)))) {
-            seating.needs_review = true;
+            seating.needs_expiry_check = true;
         }
-        if !seating.needs_review && seating.due_at.is_none_or(|at| at > Instant::now()) || !cell.may_act() {
+        if !seating.needs_expiry_check && seating.next_expiry.is_none_or(|at| at > Instant::now()) || !cell.can_act() {
             return;
         }
-        let (presence, key, now) = (&cell.kind.site.presence, cell.kind.key("seated", &cell.id), Instant::now());
+        let (presence, key, now) = (&cell.kind.services.presence, cell.kind.key("seated", &cell.id), Instant::now());
         if self.watch.is_none() {
-            self.watch = at_once(presence.watch(&key)).ok().map(Box::new);
+            self.watch = expect_ready(presence.watch(&key)).ok().map(Box::new);
             context.waker().wake_by_ref();
         }
-        let gone = seating.review(|player| at_once(presence.sismember(&key, player)) != Ok(false), now, A::COMEBACK);
+        let gone = seating.expire_reservations(
+            |player| expect_ready(presence.sismember(&key, player)) != Ok(false),
+            now,
+            A::COMEBACK,
+        );
         if self.watch.is_none() {
             // The node has reached `max_watches`, so poll instead.
-            seating.due_at = Some(now + SAVE_INTERVAL);
+            seating.next_expiry = Some(now + SNAPSHOT_INTERVAL);
         }
         if seating.is_empty() {
             // End the match on the next poll, after any wait that `left` starts has finished.
-            seating.needs_review = true;
+            seating.needs_expiry_check = true;
             context.waker().wake_by_ref();
         }
         drop(seating);
-        for (player, _) in gone.iter().filter(|(_, is_told)| *is_told) {
+        for (player, _) in gone.iter().filter(|(_, should_notify)| *should_notify) {
             turn.actor.left(player, turn.ctx);
         }
     }
 
     /// Called when no job is ready. Completes a pending move, or sets the timer for the next seat timeout or snapshot.
-    fn rest(&mut self, turn: &mut Turn<'_, A>, context: &mut Context<'_>) {
-        let (place, wish) = (&self.here.0, self.steering.wish.get());
-        if wish == Wish::Move || wish == Wish::Finish && place.owed.get() == 0 {
-            turn.save();
-            self.steering.has_moved.set(true);
+    fn poll_idle(&mut self, turn: &mut ActorTurn<'_, A>, context: &mut Context<'_>) {
+        let (inner, desired) = (&self.here.0, self.state.desired.get());
+        if desired == DesiredState::Move || desired == DesiredState::Drain && inner.pending_replies.get() == 0 {
+            turn.write_snapshot();
+            self.state.has_moved.set(true);
             // Suspend the actor, so that no timer runs after the final snapshot.
             return turn.ctx.wait(actix::fut::wrap_future(std::future::pending()));
         }
-        let save_at = place.saved_at.get().filter(|_| place.wants_save.get()).map(|at| at + SAVE_INTERVAL);
-        let due_at = save_at.into_iter().chain(place.seating.borrow().due_at).min();
+        let snapshot_at =
+            inner.last_snapshot_at.get().filter(|_| inner.wants_snapshot.get()).map(|at| at + SNAPSHOT_INTERVAL);
+        let due_at = snapshot_at.into_iter().chain(inner.seating.borrow().next_expiry).min();
         if self.timer.as_ref().map(|timer| timer.deadline()) != due_at {
             self.timer = due_at.map(|at| Box::pin(sleep_until(at)));
         }
@@ -136,53 +141,57 @@ impl<A: Hosted> Driver<A> {
     }
 }
 
-impl<A: Hosted> Turn<'_, A> {
+impl<A: Hosted> ActorTurn<'_, A> {
     /// Handles a seat call and returns whether the player has a seat. The snapshot is written before the reply.
-    pub(super) fn seat(&mut self, call: SeatCall, player: &str) -> bool {
+    pub(super) fn handle_seat_call(&mut self, call: SeatCall, player: &str) -> bool {
         let has_seat = self.here.0.seating.borrow_mut().handle(call, player, Instant::now());
-        if has_seat && call == SeatCall::Sit {
-            drop(self.here.0.cell.kind.publish(self.here.id(), &News::Seated, player.as_bytes()));
+        if has_seat && call == SeatCall::Join {
+            drop(self.here.0.cell.kind.publish(self.here.id(), &EventHeader::Seated, player.as_bytes()));
             self.actor.joined(player, self.ctx);
         }
-        self.save_if_due();
+        self.snapshot_if_due();
         has_seat
     }
 
-    pub(super) fn save_if_due(&mut self) {
-        let place = &self.here.0;
-        let is_due = place.wants_save.get() && place.saved_at.get().is_none_or(|at| at.elapsed() >= SAVE_INTERVAL);
-        if is_due || place.seating.borrow().has_changed {
-            self.save();
+    pub(super) fn snapshot_if_due(&mut self) {
+        let inner = &self.here.0;
+        let is_due = inner.wants_snapshot.get()
+            && inner.last_snapshot_at.get().is_none_or(|at| at.elapsed() >= SNAPSHOT_INTERVAL);
+        if is_due || inner.seating.borrow().has_changed {
+            self.write_snapshot();
         }
     }
 
-    fn save(&mut self) {
-        let (place, cell) = (&self.here.0, &self.here.0.cell);
-        if !cell.may_act() {
+    fn write_snapshot(&mut self) {
+        let (inner, cell) = (&self.here.0, &self.here.0.cell);
+        if !cell.can_act() {
             return;
         }
-        let mut save = place.seating.borrow().line();
-        save.push(b'\n');
-        let encoded = append_readable(&mut save, &self.actor.save());
-        let saved = encoded.and_then(|()| cell.kind.save(&cell.claim(), &save).map_err(|error| error.to_string()));
+        let mut snapshot = inner.seating.borrow().encode();
+        snapshot.push(b'\n');
+        let encoded = append_checked(&mut snapshot, &self.actor.save());
+        let saved = encoded
+            .and_then(|()| cell.kind.write_snapshot(&cell.claim(), &snapshot).map_err(|error| error.to_string()));
         // Retry a failed snapshot.
-        place.wants_save.set(saved.is_err());
-        self.here.warn_once(&place.has_warned_of_save, "a snapshot could not be saved", saved);
-        cell.kind.site.saved_bytes.fetch_add(save.len() as u64, Ordering::Relaxed);
-        place.saved_at.set(Some(Instant::now()));
-        let mut seating = place.seating.borrow_mut();
+        inner.wants_snapshot.set(saved.is_err());
+        self.here.warn_once(&inner.has_warned_of_snapshot, "a snapshot could not be saved", saved);
+        cell.kind.services.snapshot_bytes.fetch_add(snapshot.len() as u64, Ordering::Relaxed);
+        inner.last_snapshot_at.set(Some(Instant::now()));
+        let mut seating = inner.seating.borrow_mut();
         if let (true, Some(pool)) = (std::mem::take(&mut seating.has_changed), &seating.pool) {
-            cell.kind.list(pool, &cell.id, Some(seating.free()));
+            cell.kind.update_listing(pool, &cell.id, Some(seating.free_seats()));
         }
     }
 }
 
 /// Appends a snapshot and checks that it can be decoded, so that an unreadable one never replaces a valid one. An
 /// infinite float, for example, is serialized as `null`.
-fn append_readable<T: Serialize + DeserializeOwned>(save: &mut Vec<u8>, saved: &T) -> Result<(), String> {
-    let start = save.len();
-    serde_json::to_writer(&mut *save, saved).map_err(|error| error.to_string())?;
-    serde_json::from_slice::<T>(&save[start..]).map(drop).map_err(|error| format!("it cannot be deserialized: {error}"))
+fn append_checked<T: Serialize + DeserializeOwned>(snapshot: &mut Vec<u8>, saved: &T) -> Result<(), String> {
+    let start = snapshot.len();
+    serde_json::to_writer(&mut *snapshot, saved).map_err(|error| error.to_string())?;
+    serde_json::from_slice::<T>(&snapshot[start..])
+        .map(drop)
+        .map_err(|error| format!("it cannot be deserialized: {error}"))
 }
 
 #[cfg(test)]
@@ -190,7 +199,7 @@ mod tests {
     #[test]
     fn a_snapshot_that_cannot_be_decoded_is_rejected() {
         assert_eq!(
-            [1.5, f64::INFINITY].map(|saved| super::append_readable(&mut vec![b'x'], &saved).is_ok()),
+            [1.5, f64::INFINITY].map(|saved| super::append_checked(&mut vec![b'x'], &saved).is_ok()),
             [true, false]
         );
     }

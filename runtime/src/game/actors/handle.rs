@@ -9,14 +9,14 @@ use headcount_cluster::NodeId;
 use headcount_presence::Error;
 use tokio_util::sync::DropGuard;
 
-use super::cell::Cells;
-use super::host::host;
-use super::kind::Kind;
+use super::cell::ActorCells;
+use super::host::start_host;
+use super::kind::ActorKind;
 use super::matchmaking::Matchmaker;
-use super::router::Door;
-use super::wire::Call;
+use super::router::ActorRouter;
+use super::wire::ActorCall;
 use super::{ActorError, ActorRef, Hosted, Pool, Seat};
-use crate::game::lease::Site;
+use crate::game::lease::NodeServices;
 
 /// A handle to the actors of one kind on all nodes. Clones are cheap and can be used from any thread.
 ///
@@ -86,8 +86,8 @@ use crate::game::lease::Site;
 /// # }
 /// ```
 pub struct Actors<A: Hosted> {
-    pub(super) door: Door,
-    pub(super) cells: Arc<Cells<A>>,
+    pub(super) router: ActorRouter,
+    pub(super) cells: Arc<ActorCells<A>>,
 }
 
 /// A guard that keeps this node hosting a kind. When it is dropped or the node leaves, the actors move to other hosts.
@@ -112,12 +112,12 @@ pub struct Listed {
 }
 
 impl<A: Hosted> Actors<A> {
-    pub(crate) fn new(site: &Arc<Site>, kind: &str) -> Self {
-        Self::of(Kind::new(site, kind))
+    pub(crate) fn new(services: &Arc<NodeServices>, kind: &str) -> Self {
+        Self::for_kind(ActorKind::new(services, kind))
     }
 
-    pub(super) fn of(kind: Arc<Kind>) -> Self {
-        Self { cells: Cells::of(&kind), door: Door::new(kind) }
+    pub(super) fn for_kind(kind: Arc<ActorKind>) -> Self {
+        Self { cells: ActorCells::for_kind(&kind), router: ActorRouter::new(kind) }
     }
 
     /// Returns a handle with a different timeout for each call. The default of 15 seconds is long enough for a
@@ -125,7 +125,7 @@ impl<A: Hosted> Actors<A> {
     #[must_use]
     #[doc(alias = "within")]
     pub fn timeout(&self, timeout: Duration) -> Self {
-        Self { door: self.door.timeout(timeout), cells: Arc::clone(&self.cells) }
+        Self { router: self.router.timeout(timeout), cells: Arc::clone(&self.cells) }
     }
 
     /// The former name of [`timeout`](Self::timeout).
@@ -147,14 +147,14 @@ impl<A: Hosted> Actors<A> {
     /// Like [`host`](Self::host), with a value, such as a database handle, that actors can access through
     /// [`Here::data`](super::Here::data).
     pub async fn host_with(&self, data: impl Any + Send + Sync) -> Result<Hosting, ActorError> {
-        let kind = &self.door.kind;
-        if !kind.site.ready().await {
+        let kind = &self.router.kind;
+        if !kind.services.wait_until_ready().await {
             return Err(Error::Closed.into());
         }
-        let stop = kind.site.leaving.child_token();
+        let stop = kind.services.leaving.child_token();
         let hosting = Hosting { _stop: stop.clone().drop_guard() };
-        host::<A>(Arc::clone(kind), Arc::new(data), stop.clone()).await?;
-        host::<Matchmaker>(kind.of_matchmakers(), Arc::new(()), stop).await?;
+        start_host::<A>(Arc::clone(kind), Arc::new(data), stop.clone()).await?;
+        start_host::<Matchmaker>(kind.matchmaker_kind(), Arc::new(()), stop).await?;
         Ok(hosting)
     }
 
@@ -164,9 +164,9 @@ impl<A: Hosted> Actors<A> {
     /// [`ActorError`]. It is safe to retry.
     pub async fn create(&self, id: impl AsRef<str>) -> Result<ActorRef<A>, ActorError> {
         let actor = self.get(id);
-        self.door.call(actor.id(), Call::Create, &[]).await?;
+        self.router.call(actor.id(), ActorCall::Create, &[]).await?;
         // Wait for the claim to replicate, so that `tell` finds the actor. It may already have ended.
-        drop(self.door.find(actor.id()).await);
+        drop(self.router.wait_for_claim(actor.id()).await);
         Ok(actor)
     }
 
@@ -180,7 +180,7 @@ impl<A: Hosted> Actors<A> {
     /// # Errors
     /// [`ActorError::NoSeat`], [`ActorError::NoSuchActor`], or any other error of a call.
     pub async fn join(&self, id: impl AsRef<str>, player: impl AsRef<str>) -> Result<Seat<A>, ActorError> {
-        Seat::take(self.get(id), player.as_ref().to_owned()).await
+        Seat::acquire(self.get(id), player.as_ref().to_owned()).await
     }
 
     /// Returns the pool with this name, whose matches have `seats` seats each. Encode options in the name, as in
@@ -191,9 +191,10 @@ impl<A: Hosted> Actors<A> {
 
     /// Returns the matches of a pool, sorted by id, from the local replica.
     pub fn list(&self, pool: impl AsRef<str>) -> Vec<Listed> {
-        let kind = &self.door.kind;
+        let kind = &self.router.kind;
         let listed = |(free, id): (usize, String)| Some(Listed { node: kind.claim(&id).ok()??.node, id, free });
-        let mut matches: Vec<Listed> = kind.listed("pool", pool.as_ref()).into_iter().filter_map(listed).collect();
+        let mut matches: Vec<Listed> =
+            kind.listed_matches("pool", pool.as_ref()).into_iter().filter_map(listed).collect();
         matches.sort_by(|a, b| a.id.cmp(&b.id));
         matches
     }
@@ -201,12 +202,12 @@ impl<A: Hosted> Actors<A> {
 
 impl<A: Hosted> Clone for Actors<A> {
     fn clone(&self) -> Self {
-        self.timeout(self.door.within)
+        self.timeout(self.router.timeout)
     }
 }
 
 impl<A: Hosted> fmt::Debug for Actors<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Actors").field("kind", &self.door.kind.name).finish_non_exhaustive()
+        f.debug_struct("Actors").field("kind", &self.router.kind.name).finish_non_exhaustive()
     }
 }

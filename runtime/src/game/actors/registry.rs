@@ -9,20 +9,20 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
-use super::cell::Turn;
-use super::wire::Verdict;
+use super::cell::ActorTurn;
+use super::wire::CallStatus;
 use super::{ActorError, Hosted};
-use crate::rpc::Owed;
+use crate::rpc::Responder;
 
 /// Decodes a message, hands it to the actor, and sends the reply.
-pub(super) type Serve<A> = fn(Turn<'_, A>, &[u8], Owed);
+pub(super) type ServeFn<A> = fn(ActorTurn<'_, A>, &[u8], Responder);
 
 /// The messages that callers may send to an actor; see [`Hosted::calls`].
 #[doc(alias = "MessageRegistry")]
-pub struct Calls<A: Hosted>(Vec<(&'static str, TypeId, Serve<A>)>);
+pub struct Calls<A: Hosted>(Vec<(&'static str, TypeId, ServeFn<A>)>);
 
 impl<A: Hosted> Calls<A> {
-    pub(super) fn of_actor() -> Self {
+    pub(super) fn for_actor() -> Self {
         let mut calls = Self(Vec::new());
         A::calls(&mut calls);
         calls
@@ -45,7 +45,7 @@ impl<A: Hosted> Calls<A> {
     }
 
     pub(super) fn name_of<M: 'static>(&self) -> Result<&'static str, ActorError> {
-        let found = self.0.iter().find(|(_, of, _)| *of == TypeId::of::<M>()).map(|(name, ..)| *name);
+        let found = self.0.iter().find(|(_, type_id, _)| *type_id == TypeId::of::<M>()).map(|(name, ..)| *name);
         found.ok_or_else(|| {
             ActorError::invalid(format!(
                 "add `calls.on::<{}>(\"..\")` to `Hosted::calls` of {}",
@@ -55,7 +55,7 @@ impl<A: Hosted> Calls<A> {
         })
     }
 
-    pub(super) fn by_name(&self, name: &str) -> Result<Serve<A>, String> {
+    pub(super) fn by_name(&self, name: &str) -> Result<ServeFn<A>, String> {
         let found = self.0.iter().find(|(known, ..)| *known == name).map(|(.., serve)| *serve);
         found.ok_or_else(|| format!("the actor does not handle the message \"{name:.64}\", only {self:?}"))
     }
@@ -67,40 +67,45 @@ impl<A: Hosted> fmt::Debug for Calls<A> {
     }
 }
 
-fn serve<A, M>(turn: Turn<'_, A>, json: &[u8], owed: Owed)
+fn serve<A, M>(turn: ActorTurn<'_, A>, json: &[u8], responder: Responder)
 where
     A: Hosted + Handler<M>,
     M: Message<Result: Serialize> + DeserializeOwned + 'static,
 {
     match serde_json::from_slice::<M>(json) {
         Ok(message) => turn.handle(message, |reply| match serde_json::to_vec(&reply) {
-            Ok(json) => Verdict::Done.give(owed, &json),
-            Err(error) => Verdict::Failed(format!("its reply cannot be serialized as JSON: {error}")).give(owed, &[]),
+            Ok(json) => CallStatus::Done.send(responder, &json),
+            Err(error) => {
+                CallStatus::Failed(format!("its reply cannot be serialized as JSON: {error}")).send(responder, &[])
+            }
         }),
-        Err(error) => {
-            turn.here.0.cell.kind.refuse(owed, format!("the message is not a valid {}: {error}", type_name::<M>()))
-        }
+        Err(error) => turn
+            .here
+            .0
+            .cell
+            .kind
+            .reject_invalid(responder, format!("the message is not a valid {}: {error}", type_name::<M>())),
     }
 }
 
-impl<A: Hosted> Turn<'_, A> {
+impl<A: Hosted> ActorTurn<'_, A> {
     /// Calls the handler. If it replies synchronously, a snapshot that is due is written before the reply.
     pub(super) fn handle<M: Message>(mut self, message: M, reply: impl FnOnce(M::Result) + 'static)
     where
         A: Handler<M>,
     {
-        let (give, mut given) = oneshot::channel();
-        self.actor.handle(message, self.ctx).handle(self.ctx, Some(give));
-        if let Ok(value) = given.try_recv() {
-            self.save_if_due();
+        let (sender, mut receiver) = oneshot::channel();
+        self.actor.handle(message, self.ctx).handle(self.ctx, Some(sender));
+        if let Ok(value) = receiver.try_recv() {
+            self.snapshot_if_due();
             return reply(value);
         }
-        let owing = self.here.owe();
+        let guard = self.here.reply_guard();
         tokio::task::spawn_local(async move {
-            if let Ok(value) = given.await {
+            if let Ok(value) = receiver.await {
                 reply(value);
             }
-            drop(owing);
+            drop(guard);
         });
     }
 }

@@ -13,49 +13,49 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::ActorError;
 use super::error::check_name;
-use super::kind::Kind;
-use super::placement_record::Claim;
-use super::wire::{Call, Verdict};
+use super::kind::ActorKind;
+use super::placement_record::PlacementClaim;
+use super::wire::{ActorCall, CallStatus};
 use crate::game::lease::RETRY_BACKOFF;
-use crate::rpc::transport::To;
+use crate::rpc::transport::Recipients;
 use crate::rpc::{RequestError, Requests, envelope};
 
 /// The default call timeout. It is longer than a failover with the default settings.
-const WITHIN: Duration = Duration::from_secs(15);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// No retry starts this close to the deadline, because it could turn a definite failure into an unknown outcome.
-const LAST_ATTEMPT: Duration = Duration::from_millis(150);
+const RETRY_MARGIN: Duration = Duration::from_millis(150);
 
 #[derive(Clone)]
-pub(super) struct Door {
-    pub(super) kind: Arc<Kind>,
-    pub(super) within: Duration,
+pub(super) struct ActorRouter {
+    pub(super) kind: Arc<ActorKind>,
+    pub(super) timeout: Duration,
 }
 
-impl Door {
-    pub(super) fn new(kind: Arc<Kind>) -> Self {
-        Self { kind, within: WITHIN }
+impl ActorRouter {
+    pub(super) fn new(kind: Arc<ActorKind>) -> Self {
+        Self { kind, timeout: DEFAULT_TIMEOUT }
     }
 
-    pub(super) fn timeout(&self, within: Duration) -> Self {
-        Self { kind: Arc::clone(&self.kind), within: within.min(Duration::from_hours(24 * 365)) }
+    pub(super) fn timeout(&self, timeout: Duration) -> Self {
+        Self { kind: Arc::clone(&self.kind), timeout: timeout.min(Duration::from_hours(24 * 365)) }
     }
 
     /// Makes a call, with retries. Calls other than messages are idempotent, so they are also retried after an unknown
     /// outcome.
-    pub(super) async fn call(&self, id: &str, call: Call<'_>, value: &[u8]) -> Result<Bytes, ActorError> {
+    pub(super) async fn call(&self, id: &str, call: ActorCall<'_>, value: &[u8]) -> Result<Bytes, ActorError> {
         check_name("the actor id", id)?;
-        let (deadline, request) = (Instant::now() + self.within, call.seal(id, value));
+        let (deadline, request) = (Instant::now() + self.timeout, call.encode(id, value));
         let (mut backoff, mut unknown) = (RETRY_BACKOFF, None);
         loop {
             let error = match self.attempt(id, call, request.clone(), deadline).await {
                 Err(error @ ActorError::NotReached { .. }) => error,
-                Err(error @ ActorError::Unknown { .. }) if !matches!(call, Call::Message(_)) => {
+                Err(error @ ActorError::Unknown { .. }) if !matches!(call, ActorCall::Message(_)) => {
                     unknown.insert(error).clone()
                 }
                 outcome => return outcome,
             };
-            if Instant::now() + LAST_ATTEMPT >= deadline {
+            if Instant::now() + RETRY_MARGIN >= deadline {
                 return Err(unknown.unwrap_or(error));
             }
             sleep(backoff.next_span()).await;
@@ -63,36 +63,40 @@ impl Door {
     }
 
     /// Sends a one-way call, without retries.
-    pub(super) fn tell(&self, id: &str, call: Call<'_>, value: &[u8]) -> Result<(), ActorError> {
-        let (kind, request) = (&self.kind, call.seal(id, value));
-        Requests::new(&kind.site.exchange).check(&request).map_err(ActorError::invalid)?;
+    pub(super) fn tell(&self, id: &str, call: ActorCall<'_>, value: &[u8]) -> Result<(), ActorError> {
+        let (kind, request) = (&self.kind, call.encode(id, value));
+        Requests::new(&kind.services.dispatcher).check_size(&request).map_err(ActorError::invalid)?;
         let claim = kind.claim(id)?.ok_or_else(|| ActorError::NoSuchActor { id: id.to_owned() })?;
-        if claim.node == kind.site.me {
-            kind.site.exchange.tell_itself(&kind.served, request);
+        if claim.node == kind.services.me {
+            kind.services.dispatcher.send_to_self(&kind.request_name, request);
         } else {
-            kind.site.exchange.tell(&To::Nodes(vec![claim.node]), &kind.served, &[&request]);
+            kind.services.dispatcher.send_one_way(
+                &Recipients::Nodes(vec![claim.node]),
+                &kind.request_name,
+                &[&request],
+            );
         }
         Ok(())
     }
 
     /// Returns an actor's claim, waiting for it to replicate if necessary.
-    pub(super) async fn find(&self, id: &str) -> Result<Claim, ActorError> {
-        let (deadline, mut backoff) = (Instant::now() + self.within, RETRY_BACKOFF);
+    pub(super) async fn wait_for_claim(&self, id: &str) -> Result<PlacementClaim, ActorError> {
+        let (deadline, mut backoff) = (Instant::now() + self.timeout, RETRY_BACKOFF);
         loop {
-            match self.claim(id, deadline).await {
+            match self.lookup_claim(id, deadline).await {
                 Err(ActorError::NotReached { .. }) if Instant::now() < deadline => sleep(backoff.next_span()).await,
                 outcome => return outcome,
             }
         }
     }
 
-    async fn claim(&self, id: &str, deadline: Instant) -> Result<Claim, ActorError> {
+    async fn lookup_claim(&self, id: &str, deadline: Instant) -> Result<PlacementClaim, ActorError> {
         if let Some(claim) = self.kind.claim(id)? {
             return Ok(claim);
         }
         // The actor may just have been created, so ask the home node. Boxed to keep this rare path out of every call's
         // future.
-        Err(match Box::pin(timeout_at(deadline, self.kind.swap(id, None, None))).await {
+        Err(match Box::pin(timeout_at(deadline, self.kind.swap_claim(id, None, None))).await {
             Ok(Ok(true)) => ActorError::NoSuchActor { id: id.to_owned() },
             Ok(Err(Error::Closed)) => Error::Closed.into(),
             Ok(Err(error)) => not_reached(id, error),
@@ -100,32 +104,38 @@ impl Door {
         })
     }
 
-    async fn host(&self, id: &str, call: Call<'_>, deadline: Instant) -> Result<NodeId, ActorError> {
+    async fn target_host(&self, id: &str, call: ActorCall<'_>, deadline: Instant) -> Result<NodeId, ActorError> {
         match call {
-            Call::Create if self.kind.site.presence.shared().read(|state, _| state.is_closed()) => {
+            ActorCall::Create if self.kind.services.presence.shared().read(|state, _| state.is_closed()) => {
                 Err(Error::Closed.into())
             }
-            Call::Create => self.kind.host_for(id).ok_or_else(|| self.no_host(id)),
-            Call::Message(_) | Call::Seat(..) => Ok(self.claim(id, deadline).await?.node),
+            ActorCall::Create => self.kind.preferred_host(id).ok_or_else(|| self.no_host(id)),
+            ActorCall::Message(_) | ActorCall::Seat(..) => Ok(self.lookup_claim(id, deadline).await?.node),
         }
     }
 
-    async fn attempt(&self, id: &str, call: Call<'_>, request: Bytes, deadline: Instant) -> Result<Bytes, ActorError> {
-        let host = self.host(id, call, deadline).await?;
-        let requests = Requests::new(&self.kind.site.exchange).timeout(deadline - Instant::now());
-        let reply = requests.ask_bytes(host, &self.kind.served, request).await.map_err(|error| match error {
+    async fn attempt(
+        &self,
+        id: &str,
+        call: ActorCall<'_>,
+        request: Bytes,
+        deadline: Instant,
+    ) -> Result<Bytes, ActorError> {
+        let host = self.target_host(id, call, deadline).await?;
+        let requests = Requests::new(&self.kind.services.dispatcher).timeout(deadline - Instant::now());
+        let reply = requests.ask_bytes(host, &self.kind.request_name, request).await.map_err(|error| match error {
             RequestError::Closed => Error::Closed.into(),
             RequestError::TooLarge { .. } => ActorError::invalid(error),
             _ if error.may_have_been_executed() => ActorError::unknown(id, error),
             _ if self.kind.hosts().is_empty() => self.no_host(id),
             _ => not_reached(id, error),
         })?;
-        let (verdict, value) = envelope::open::<Verdict>(&reply).map_err(|error| ActorError::unknown(id, error))?;
-        verdict.into_result(id).map(|()| value)
+        let (status, value) = envelope::decode::<CallStatus>(&reply).map_err(|error| ActorError::unknown(id, error))?;
+        status.into_result(id).map(|()| value)
     }
 
     pub(super) fn no_host(&self, id: &str) -> ActorError {
-        let kind = &self.kind.of_matches().name;
+        let kind = &self.kind.match_kind().name;
         not_reached(
             id,
             format!("no reachable node hosts {kind:?}; call `host()` on a node, and keep the value that it returns"),

@@ -9,7 +9,7 @@ use futures::{Stream, StreamExt as _};
 use headcount_presence::{ClusterPresence, Presence as _};
 
 use super::error::check_name;
-use super::wire::{Call, SeatCall};
+use super::wire::{ActorCall, SeatCall};
 use super::{ActorError, ActorRef, Hosted, Update, Updates};
 
 /// A player's seat in a match. Dropping it leaves the match. It dereferences to the match's [`ActorRef`].
@@ -25,15 +25,15 @@ pub struct Seat<A: Hosted> {
 }
 
 impl<A: Hosted> Seat<A> {
-    pub(super) async fn take(actor: ActorRef<A>, player: String) -> Result<Self, ActorError> {
+    pub(super) async fn acquire(actor: ActorRef<A>, player: String) -> Result<Self, ActorError> {
         check_name("the player name", &player)?;
-        let door = actor.actors.door.clone();
+        let router = actor.actors.router.clone();
         // Subscribe first, so that the player receives the events that `joined` emits.
-        let updates = Updates::open(&door, &actor.id, Some(player.clone())).await?;
-        let session = door.kind.site.presence.session();
-        session.sadd(door.kind.key("seated", &actor.id), &player).await?;
+        let updates = Updates::open(&router, &actor.id, Some(player.clone())).await?;
+        let session = router.kind.services.presence.session();
+        session.sadd(router.kind.key("seated", &actor.id), &player).await?;
         // Cancelling here does not free the seat immediately, because it may be reserved for the player's next attempt.
-        door.call(&actor.id, Call::Seat(SeatCall::Sit, &player), &[]).await?;
+        router.call(&actor.id, ActorCall::Seat(SeatCall::Join, &player), &[]).await?;
         Ok(Self { actor, player, updates, session: Some(session) })
     }
 
@@ -56,14 +56,15 @@ impl<A: Hosted> Seat<A> {
 
 impl<A: Hosted> Drop for Seat<A> {
     fn drop(&mut self) {
-        let door = self.actor.actors.door.clone();
-        let (site, id, player) =
-            (&self.actor.actors.door.kind.site, self.actor.id.clone(), std::mem::take(&mut self.player));
-        if self.session.take().is_some() && !site.leaving.is_cancelled() {
+        let router = self.actor.actors.router.clone();
+        let (services, id, player) =
+            (&self.actor.actors.router.kind.services, self.actor.id.clone(), std::mem::take(&mut self.player));
+        if self.session.take().is_some() && !services.leaving.is_cancelled() {
             // If this fails, the seat is freed when its reservation expires.
-            site.threads
-                .of_node
-                .spawn(async move || drop(door.call(&id, Call::Seat(SeatCall::Rise, &player), &[]).await));
+            services
+                .threads
+                .node
+                .spawn(async move || drop(router.call(&id, ActorCall::Seat(SeatCall::Leave, &player), &[]).await));
         }
     }
 }

@@ -28,24 +28,24 @@ pub(super) struct Seating {
     /// Whether the snapshot and the pool's list are out of date.
     #[serde(skip)]
     pub(super) has_changed: bool,
-    /// Whether a [review](Self::review) is needed.
+    /// Whether a [review](Self::expire_reservations) is needed.
     #[serde(skip)]
-    pub(super) needs_review: bool,
+    pub(super) needs_expiry_check: bool,
     /// When the next reservation expires.
     #[serde(skip)]
-    pub(super) due_at: Option<Instant>,
+    pub(super) next_expiry: Option<Instant>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Player {
     has_joined: bool,
     #[serde(skip)]
-    awaited_until: Option<Instant>,
+    reserved_until: Option<Instant>,
 }
 
 impl Seating {
     /// Creates the seating of a new match in a pool, with seats reserved for these players.
-    pub(super) fn of_match(pool: &str, seats: usize, players: &[String], is_group: bool) -> Self {
+    pub(super) fn for_match(pool: &str, seats: usize, players: &[String], is_group: bool) -> Self {
         let players = players.iter().map(|player| (player.clone(), Player::default())).collect();
         Self {
             pool: Some(pool.to_owned()),
@@ -58,14 +58,14 @@ impl Seating {
     }
 
     /// Splits a snapshot. Its first line holds the seats, and the actor's own JSON follows if the actor has run.
-    pub(super) fn parse(save: &[u8]) -> serde_json::Result<(Self, Option<&[u8]>)> {
-        let mut lines = save.splitn(2, |byte| *byte == b'\n');
+    pub(super) fn parse(snapshot: &[u8]) -> serde_json::Result<(Self, Option<&[u8]>)> {
+        let mut lines = snapshot.splitn(2, |byte| *byte == b'\n');
         let seats = lines.next().filter(|line| !line.is_empty()).map(serde_json::from_slice).transpose()?;
-        Ok((Self { needs_review: true, ..seats.unwrap_or_default() }, lines.next()))
+        Ok((Self { needs_expiry_check: true, ..seats.unwrap_or_default() }, lines.next()))
     }
 
     /// Encodes the first line of a snapshot.
-    pub(super) fn line(&self) -> Vec<u8> {
+    pub(super) fn encode(&self) -> Vec<u8> {
         let is_unused = self.pool.is_none() && self.players.is_empty() && !self.is_closed;
         if is_unused {
             Vec::new()
@@ -82,7 +82,7 @@ impl Seating {
         self.players.is_empty()
     }
 
-    pub(super) fn free(&self) -> usize {
+    pub(super) fn free_seats(&self) -> usize {
         if self.is_closed { 0 } else { self.seats.unwrap_or(MAX_SEATS).saturating_sub(self.players.len()) }
     }
 
@@ -92,38 +92,38 @@ impl Seating {
 
     /// Returns whether the player has a seat.
     pub(super) fn handle(&mut self, call: SeatCall, name: &str, now: Instant) -> bool {
-        if matches!(call, SeatCall::Reserve | SeatCall::Sit) && self.free() > 0 {
+        if matches!(call, SeatCall::Reserve | SeatCall::Join) && self.free_seats() > 0 {
             self.players.entry(name.to_owned()).or_default();
         }
         let Some(player) = self.players.get_mut(name) else { return false };
         match call {
             SeatCall::Check => return true,
-            SeatCall::Rise => player.awaited_until = Some(now),
-            SeatCall::Reserve | SeatCall::Sit => {
-                *player = Player { has_joined: player.has_joined || call == SeatCall::Sit, awaited_until: None };
+            SeatCall::Leave => player.reserved_until = Some(now),
+            SeatCall::Reserve | SeatCall::Join => {
+                *player = Player { has_joined: player.has_joined || call == SeatCall::Join, reserved_until: None };
                 self.has_changed = true;
             }
         }
-        self.needs_review = true;
+        self.needs_expiry_check = true;
         true
     }
 
     /// Frees the seats whose reservations have expired. Returns each player and whether to notify the actor.
-    pub(super) fn review(
+    pub(super) fn expire_reservations(
         &mut self,
-        is_there: impl Fn(&str) -> bool,
+        is_connected: impl Fn(&str) -> bool,
         now: Instant,
-        comeback: Duration,
+        grace: Duration,
     ) -> Vec<(String, bool)> {
-        let is_missed = self.is_group && self.players.values().any(|player| player.has_joined);
+        let reports_no_shows = self.is_group && self.players.values().any(|player| player.has_joined);
         let gone = self.players.extract_if(.., |name, player| {
-            player.awaited_until = player.awaited_until.or(now.checked_add(comeback)).filter(|_| !is_there(name));
-            player.awaited_until.is_some_and(|until| until <= now)
+            player.reserved_until = player.reserved_until.or(now.checked_add(grace)).filter(|_| !is_connected(name));
+            player.reserved_until.is_some_and(|until| until <= now)
         });
-        let gone: Vec<_> = gone.map(|(name, player)| (name, player.has_joined || is_missed)).collect();
-        self.due_at = self.players.values().filter_map(|player| player.awaited_until).min();
+        let gone: Vec<_> = gone.map(|(name, player)| (name, player.has_joined || reports_no_shows)).collect();
+        self.next_expiry = self.players.values().filter_map(|player| player.reserved_until).min();
         self.has_changed |= !gone.is_empty();
-        self.needs_review = false;
+        self.needs_expiry_check = false;
         gone
     }
 }

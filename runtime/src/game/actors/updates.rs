@@ -18,12 +18,12 @@ use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
 use super::ActorError;
-use super::router::Door;
-use super::wire::{Call, News, SeatCall};
+use super::router::ActorRouter;
+use super::wire::{ActorCall, EventHeader, SeatCall};
 use crate::rpc::envelope;
 
 /// The idle time after which a reader checks whether the actor still exists.
-const SILENCE: Duration = Duration::from_secs(1);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An update that a player or follower receives from an actor.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,32 +45,32 @@ pub struct Updates<E>(
     Mutex<BoxStream<'static, Update<E>>>,
 );
 
-struct Reader {
-    door: Door,
+struct UpdateReader {
+    router: ActorRouter,
     id: Arc<str>,
-    birth: Box<str>,
+    creation_id: Box<str>,
     player: Option<String>,
     subscription: Subscription,
     /// Whether the subscription may still contain events from before the player joined.
-    is_early: bool,
-    doubts_seat: bool,
+    is_before_seat: bool,
+    needs_seat_check: bool,
     has_ended: bool,
 }
 
 impl<E: DeserializeOwned + Send + 'static> Updates<E> {
     /// Subscribes to an actor's events. With a `player`, the stream also ends when that player loses the seat.
-    pub(super) async fn open(door: &Door, id: &Arc<str>, player: Option<String>) -> Result<Self, ActorError> {
-        let subscription = door.kind.site.presence.subscribe(door.kind.key("events", id)).await?;
-        let birth = door.find(id).await?.birth;
-        let (door, id) = (door.timeout(SILENCE), Arc::clone(id));
-        let reader = Reader {
-            is_early: player.is_some(),
-            door,
+    pub(super) async fn open(router: &ActorRouter, id: &Arc<str>, player: Option<String>) -> Result<Self, ActorError> {
+        let subscription = router.kind.services.presence.subscribe(router.kind.key("events", id)).await?;
+        let creation_id = router.wait_for_claim(id).await?.creation_id;
+        let (router, id) = (router.timeout(IDLE_CHECK_INTERVAL), Arc::clone(id));
+        let reader = UpdateReader {
+            is_before_seat: player.is_some(),
+            router,
             id,
-            birth,
+            creation_id,
             player,
             subscription,
-            doubts_seat: false,
+            needs_seat_check: false,
             has_ended: false,
         };
         let updates = futures::stream::unfold(reader, |mut reader| async { Some((reader.next().await?, reader)) });
@@ -83,22 +83,22 @@ impl<E: DeserializeOwned + Send + 'static> Updates<E> {
     }
 }
 
-impl Reader {
+impl UpdateReader {
     async fn next<E: DeserializeOwned>(&mut self) -> Option<Update<E>> {
-        if std::mem::take(&mut self.is_early) && !self.skip_to_seat() {
-            self.doubts_seat = true;
+        if std::mem::take(&mut self.is_before_seat) && !self.skip_to_seat() {
+            self.needs_seat_check = true;
             return Some(Update::Gap);
         }
         // The last events may arrive after the claim's removal, so end only after two checks in a row miss it.
         let mut was_missing = false;
-        while !self.has_ended && self.has_seat().await {
-            if let Ok(event) = timeout(SILENCE, self.subscription.recv()).await {
+        while !self.has_ended && self.verify_seat().await {
+            if let Ok(event) = timeout(IDLE_CHECK_INTERVAL, self.subscription.recv()).await {
                 self.has_ended = event.is_none();
-                if let Some(update) = event.map_or(Some(Update::Closed), |event| self.understand(event)) {
+                if let Some(update) = event.map_or(Some(Update::Closed), |event| self.handle_event(event)) {
                     return Some(update);
                 }
-            } else if let Ok(claim) = self.door.kind.claim(&self.id) {
-                let is_missing = claim.is_none_or(|claim| claim.birth != self.birth);
+            } else if let Ok(claim) = self.router.kind.claim(&self.id) {
+                let is_missing = claim.is_none_or(|claim| claim.creation_id != self.creation_id);
                 self.has_ended = std::mem::replace(&mut was_missing, is_missing) && is_missing;
             }
         }
@@ -108,29 +108,31 @@ impl Reader {
     /// Discards events up to the player's `Seated` marker and returns whether it was found. The host sends the marker
     /// before its reply, so by now it has either arrived or been lost.
     fn skip_to_seat(&mut self) -> bool {
-        let mut waiting = std::iter::from_fn(|| self.subscription.recv().now_or_never()?).filter_map(news);
-        waiting.any(|(news, name)| matches!(news, News::Seated) && self.player.as_ref().is_some_and(|own| *own == name))
+        let mut queued = std::iter::from_fn(|| self.subscription.recv().now_or_never()?).filter_map(decode_event);
+        queued.any(|(header, name)| {
+            matches!(header, EventHeader::Seated) && self.player.as_ref().is_some_and(|own| *own == name)
+        })
     }
 
-    fn understand<E: DeserializeOwned>(&mut self, event: Event) -> Option<Update<E>> {
-        match news(event) {
-            Some((News::Seated, _)) => None,
-            Some((News::Event, json)) => Some(serde_json::from_slice(&json).map_or(Update::Gap, Update::Event)),
-            Some((News::Ended { failure }, _)) => {
+    fn handle_event<E: DeserializeOwned>(&mut self, event: Event) -> Option<Update<E>> {
+        match decode_event(event) {
+            Some((EventHeader::Seated, _)) => None,
+            Some((EventHeader::Event, json)) => Some(serde_json::from_slice(&json).map_or(Update::Gap, Update::Event)),
+            Some((EventHeader::Ended { failure }, _)) => {
                 self.has_ended = true;
                 failure.map(Update::Failed)
             }
-            Some((News::Resumed, _)) | None => {
-                self.doubts_seat = true;
+            Some((EventHeader::Resumed, _)) | None => {
+                self.needs_seat_check = true;
                 Some(Update::Gap)
             }
         }
     }
 
-    async fn has_seat(&mut self) -> bool {
-        let Some(player) = self.player.as_ref().filter(|_| self.doubts_seat) else { return true };
-        let checked = Box::pin(self.door.call(&self.id, Call::Seat(SeatCall::Check, player), &[])).await;
-        self.doubts_seat = matches!(checked, Err(ActorError::NotReached { .. } | ActorError::Unknown { .. }));
+    async fn verify_seat(&mut self) -> bool {
+        let Some(player) = self.player.as_ref().filter(|_| self.needs_seat_check) else { return true };
+        let checked = Box::pin(self.router.call(&self.id, ActorCall::Seat(SeatCall::Check, player), &[])).await;
+        self.needs_seat_check = matches!(checked, Err(ActorError::NotReached { .. } | ActorError::Unknown { .. }));
         !matches!(checked, Err(ActorError::NoSeat { .. }))
     }
 }
@@ -150,6 +152,6 @@ impl<E> fmt::Debug for Updates<E> {
 }
 
 /// Decodes a message. Returns `None` for a gap or an undecodable header.
-fn news(event: Event) -> Option<(News, Bytes)> {
-    if let Event::Message { payload, .. } = event { envelope::open(&payload).ok() } else { None }
+fn decode_event(event: Event) -> Option<(EventHeader, Bytes)> {
+    if let Event::Message { payload, .. } = event { envelope::decode(&payload).ok() } else { None }
 }

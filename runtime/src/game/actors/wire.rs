@@ -6,10 +6,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::ActorError;
-use crate::rpc::{Owed, envelope};
+use crate::rpc::{Responder, envelope};
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(super) enum Call<'a> {
+pub(super) enum ActorCall<'a> {
     /// A message with this name.
     Message(&'a str),
     /// Creates the actor unless it exists. For a match in a pool, its initial seats follow.
@@ -21,18 +21,18 @@ pub(super) enum Call<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum SeatCall {
     Reserve,
-    Sit,
+    Join,
     /// Checks whether the player still has the seat.
     Check,
-    Rise,
+    Leave,
 }
 
 /// The status of a call.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) enum Verdict {
+pub(super) enum CallStatus {
     Done,
     /// The call was not delivered, for this reason. The caller retries.
-    Later(String),
+    Retry(String),
     Ended,
     NoSeat,
     Invalid(String),
@@ -42,7 +42,7 @@ pub(super) enum Verdict {
 
 /// The header of a message on an actor's event topic.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum News {
+pub(super) enum EventHeader {
     Event,
     /// The actor was restored from a snapshot, which may be older than its last events.
     Resumed,
@@ -53,25 +53,25 @@ pub(super) enum News {
     Seated,
 }
 
-impl Call<'_> {
-    pub(super) fn seal(self, id: &str, value: &[u8]) -> Bytes {
-        with_head(&(id, self), value)
+impl ActorCall<'_> {
+    pub(super) fn encode(self, id: &str, value: &[u8]) -> Bytes {
+        with_header(&(id, self), value)
     }
 }
 
-impl Verdict {
+impl CallStatus {
     pub(super) fn moving() -> Self {
-        Self::Later("it is moving to another node".to_owned())
+        Self::Retry("it is moving to another node".to_owned())
     }
 
-    pub(super) fn give(&self, owed: Owed, value: &[u8]) {
-        owed.give(with_head(self, value));
+    pub(super) fn send(&self, responder: Responder, value: &[u8]) {
+        responder.reply(with_header(self, value));
     }
 
     pub(super) fn into_result(self, id: &str) -> Result<(), ActorError> {
         Err(match self {
             Self::Done => return Ok(()),
-            Self::Later(reason) => ActorError::NotReached { id: id.to_owned(), reason },
+            Self::Retry(reason) => ActorError::NotReached { id: id.to_owned(), reason },
             Self::Ended => ActorError::NoSuchActor { id: id.to_owned() },
             Self::NoSeat => ActorError::NoSeat { id: id.to_owned() },
             Self::Invalid(reason) => ActorError::Invalid { reason },
@@ -80,8 +80,8 @@ impl Verdict {
     }
 }
 
-pub(super) fn with_head(head: &impl Serialize, value: &[u8]) -> Bytes {
-    let mut bytes = envelope::seal(head);
+pub(super) fn with_header(header: &impl Serialize, value: &[u8]) -> Bytes {
+    let mut bytes = envelope::encode(header);
     bytes.extend_from_slice(value);
     bytes.into()
 }

@@ -6,45 +6,47 @@
 //!
 //! A record is a sequence of 8-byte little-endian words: the total, then the XXH3-64 of each match, newest first.
 
-use headcount_presence::integer::integer;
+use headcount_presence::integer::parse_integer;
 use headcount_presence::{ClusterPresence, Error, Presence as _, TryAgain};
 use tokio::time::{Instant, sleep};
 
 use crate::game::lease::RETRY_BACKOFF;
 
-const REMEMBERED: usize = 64;
+const MAX_REMEMBERED_MATCHES: usize = 64;
 
-pub(super) fn record_key(ranking: &str, player: &str) -> String {
-    format!("headcount:awarded:1:{}:{ranking}:{player}", ranking.len())
+pub(super) fn record_key(leaderboard: &str, player: &str) -> String {
+    format!("headcount:awarded:1:{}:{leaderboard}:{player}", leaderboard.len())
 }
 
 pub(crate) async fn award(
     presence: &ClusterPresence,
-    ranking: &str,
+    leaderboard: &str,
     player: &str,
     for_match: &str,
     points: i64,
 ) -> Result<i64, Error> {
-    let (key, mark) = (record_key(ranking, player), xxhash_rust::xxh3::xxh3_64(for_match.as_bytes()).to_le_bytes());
+    let (key, match_hash) =
+        (record_key(leaderboard, player), xxhash_rust::xxh3::xxh3_64(for_match.as_bytes()).to_le_bytes());
     let deadline = Instant::now() + presence.shared().read(|state, _| state.limits().home_wait);
     let (mut backoff, mut is_counted) = (RETRY_BACKOFF, false);
     while Instant::now() < deadline {
-        let shown = presence.hget(ranking, player).await?;
+        let visible = presence.hget(leaderboard, player).await?;
         let record = presence.get(&key).await?;
-        let (sum, marks) = match record.as_deref().and_then(|record| record.as_chunks().0.split_first()) {
-            Some((sum, marks)) => (i64::from_le_bytes(*sum), marks),
-            None => (shown.as_deref().map_or(Ok(0), integer)?, &[][..]),
+        let (sum, recent) = match record.as_deref().and_then(|record| record.as_chunks().0.split_first()) {
+            Some((sum, recent)) => (i64::from_le_bytes(*sum), recent),
+            None => (visible.as_deref().map_or(Ok(0), parse_integer)?, &[][..]),
         };
-        is_counted |= marks.contains(&mark);
+        is_counted |= recent.contains(&match_hash);
         if is_counted {
-            presence.hset(ranking, player, sum).await?;
+            presence.hset(leaderboard, player, sum).await?;
             // If the record has changed in the meantime, this copy may have overwritten a newer one, so retry.
             if presence.compare_and_set(&key, record.as_deref(), record.as_deref()).await? {
                 return Ok(sum);
             }
         } else {
-            let head = [sum.checked_add(points).ok_or(Error::Overflow)?.to_le_bytes(), mark];
-            let new: Vec<u8> = head.iter().chain(marks.iter().take(REMEMBERED - 1)).flatten().copied().collect();
+            let head = [sum.checked_add(points).ok_or(Error::Overflow)?.to_le_bytes(), match_hash];
+            let new: Vec<u8> =
+                head.iter().chain(recent.iter().take(MAX_REMEMBERED_MATCHES - 1)).flatten().copied().collect();
             is_counted = presence.compare_and_set(&key, record.as_deref(), Some(&new)).await?;
             if is_counted {
                 continue;

@@ -9,12 +9,12 @@ mod index;
 use std::fmt;
 use std::sync::Arc;
 
-use headcount_presence::integer::integer;
+use headcount_presence::integer::parse_integer;
 use headcount_presence::{Error, Presence as _};
 use tokio::sync::OnceCell;
 
-pub(crate) use self::index::{Follower, Order};
-use crate::game::lease::{Site, at_once};
+pub(crate) use self::index::{LiveIndex, SortedScores};
+use crate::game::lease::{NodeServices, expect_ready};
 
 /// A leaderboard: the players in a hash, sorted by points in descending order. Reads use the local replica.
 ///
@@ -46,9 +46,9 @@ use crate::game::lease::{Site, at_once};
 #[derive(Clone)]
 #[doc(alias("Ranking", "sorted_set"))]
 pub struct Leaderboard {
-    site: Arc<Site>,
+    services: Arc<NodeServices>,
     key: Arc<str>,
-    follower: Arc<OnceCell<Follower>>,
+    index: Arc<OnceCell<LiveIndex>>,
 }
 
 /// A player in a [`Leaderboard`].
@@ -67,32 +67,32 @@ pub struct LeaderboardEntry {
 }
 
 impl Leaderboard {
-    pub(crate) async fn open(site: &Arc<Site>, key: &str) -> Result<Self, Error> {
-        at_once(site.presence.hlen(key))?;
-        let follower = site.part(key, OnceCell::new);
-        follower.get_or_try_init(async || Follower::start(&site.presence, key.as_bytes())).await?;
-        Ok(Self { site: Arc::clone(site), key: key.into(), follower })
+    pub(crate) async fn open(services: &Arc<NodeServices>, key: &str) -> Result<Self, Error> {
+        expect_ready(services.presence.hlen(key))?;
+        let index = services.shared_instance(key, OnceCell::new);
+        index.get_or_try_init(async || LiveIndex::start(&services.presence, key.as_bytes())).await?;
+        Ok(Self { services: Arc::clone(services), key: key.into(), index })
     }
 
     /// Returns up to `count` players with the most points, highest first.
     pub fn top(&self, count: usize) -> Vec<LeaderboardEntry> {
-        self.read(|order| order.stretch(0, count))
+        self.read(|scores| scores.range(0, count))
     }
 
-    /// Returns a player's rank and points, or `None` if the player is not on the leaderboard.
+    /// Returns a player's rank and points, or `Disconnected` if the player is not on the leaderboard.
     #[doc(alias = "rank")]
     pub fn place(&self, player: &str) -> Option<LeaderboardEntry> {
-        self.read(|order| {
+        self.read(|scores| {
             let points = self.points(player)?;
-            Some(LeaderboardEntry { place: order.place_of(points), player: player.to_owned(), points })
+            Some(LeaderboardEntry { place: scores.rank_of(points), player: player.to_owned(), points })
         })
     }
 
     /// Returns a player and up to `count` neighbours on each side. Empty if the player is not on the leaderboard.
     pub fn around(&self, player: &str, count: usize) -> Vec<LeaderboardEntry> {
-        let around = |order: &Order| {
-            let at = order.position_of(self.points(player)?, player.as_bytes())?;
-            Some(order.stretch(at.saturating_sub(count), count.saturating_add(at.min(count) + 1)))
+        let around = |scores: &SortedScores| {
+            let at = scores.position_of(self.points(player)?, player.as_bytes())?;
+            Some(scores.range(at.saturating_sub(count), count.saturating_add(at.min(count) + 1)))
         };
         // Retry, because the player's points may change between reading the index and reading the hash.
         (0..16).find_map(|_| self.read(around)).unwrap_or_default()
@@ -100,7 +100,7 @@ impl Leaderboard {
 
     /// Returns the number of players on the leaderboard.
     pub fn players(&self) -> usize {
-        self.read(Order::len)
+        self.read(SortedScores::len)
     }
 
     /// Adds points for a match and returns the player's total. The call is idempotent: it adds nothing if `for_match`
@@ -111,7 +111,7 @@ impl Leaderboard {
     /// # Errors
     /// The errors of [`compare_and_set`](headcount_presence::Presence::compare_and_set). It is safe to retry.
     pub async fn award(&self, player: &str, for_match: &str, points: i64) -> Result<i64, Error> {
-        award::award(&self.site.presence, &self.key, player, for_match, points).await
+        award::award(&self.services.presence, &self.key, player, for_match, points).await
     }
 
     /// Removes a player and the player's award history.
@@ -119,16 +119,16 @@ impl Leaderboard {
     /// # Errors
     /// [`Error::Closed`].
     pub async fn remove(&self, player: &str) -> Result<(), Error> {
-        self.site.presence.del(award::record_key(&self.key, player)).await?;
-        self.site.presence.hdel(&*self.key, player).await.map(drop)
+        self.services.presence.del(award::record_key(&self.key, player)).await?;
+        self.services.presence.hdel(&*self.key, player).await.map(drop)
     }
 
     fn points(&self, player: &str) -> Option<i64> {
-        integer(&at_once(self.site.presence.hget(&*self.key, player)).ok()??).ok()
+        parse_integer(&expect_ready(self.services.presence.hget(&*self.key, player)).ok()??).ok()
     }
 
-    fn read<T>(&self, read: impl FnOnce(&Order) -> T) -> T {
-        self.follower.get().expect("`open` initializes the follower").read(read)
+    fn read<T>(&self, read: impl FnOnce(&SortedScores) -> T) -> T {
+        self.index.get().expect("`open` initializes the follower").read(read)
     }
 }
 

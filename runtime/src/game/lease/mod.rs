@@ -24,80 +24,80 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use self::renewal::Leases;
+use self::renewal::LeaseState;
 #[cfg(feature = "resp")]
 pub(crate) use self::threads::Spawner;
 pub(crate) use self::threads::Threads;
-use crate::rpc::Exchange;
+use crate::rpc::Dispatcher;
 
 /// How long a leaving node waits for its actors to move. `RELEASE_TIMEOUT` then bounds the lease release.
-const HANDOVER: Duration = Duration::from_secs(3);
-const LAST_CALL: Duration = Duration::from_secs(1);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The delays between retries of a command. They start short, because most retries only wait for a write to replicate.
 pub(crate) const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(100));
 
-type Parts = BTreeMap<(TypeId, String), Weak<dyn Any + Send + Sync>>;
+type SharedInstances = BTreeMap<(TypeId, String), Weak<dyn Any + Send + Sync>>;
 
-pub(crate) struct Site {
+pub(crate) struct NodeServices {
     pub(crate) me: NodeId,
     pub(crate) presence: ClusterPresence,
-    pub(crate) exchange: Arc<Exchange>,
+    pub(crate) dispatcher: Arc<Dispatcher>,
     pub(crate) threads: Threads,
-    pub(crate) leases: Leases,
+    pub(crate) leases: LeaseState,
     /// Cancelled to make the hosts hand over their actors.
     pub(crate) leaving: CancellationToken,
     /// Tracks the hosts that have not finished handing over.
     pub(crate) hosts: TaskTracker,
-    pub(crate) actors: AtomicUsize,
-    pub(crate) saved_bytes: AtomicU64,
-    started_as: Origin,
-    tokens: AtomicU64,
-    parts: Mutex<Parts>,
+    pub(crate) actor_count: AtomicUsize,
+    pub(crate) snapshot_bytes: AtomicU64,
+    initial_origin: Origin,
+    next_token: AtomicU64,
+    instances: Mutex<SharedInstances>,
 }
 
-impl Site {
+impl NodeServices {
     pub(crate) fn new(
         me: &Member,
         presence: ClusterPresence,
-        exchange: Arc<Exchange>,
+        dispatcher: Arc<Dispatcher>,
         threads: Threads,
         detection_time: Duration,
     ) -> Self {
         Self {
             me: me.node.clone(),
             presence,
-            exchange,
+            dispatcher,
             threads,
-            leases: Leases::new(detection_time),
+            leases: LeaseState::new(detection_time),
             leaving: CancellationToken::new(),
             hosts: TaskTracker::new(),
-            actors: AtomicUsize::new(0),
-            saved_bytes: AtomicU64::new(0),
-            started_as: me.origin(),
-            tokens: AtomicU64::new(1),
-            parts: Mutex::default(),
+            actor_count: AtomicUsize::new(0),
+            snapshot_bytes: AtomicU64::new(0),
+            initial_origin: me.origin(),
+            next_token: AtomicU64::new(1),
+            instances: Mutex::default(),
         }
     }
 
     /// Returns a token that is unique across all nodes and restarts.
-    pub(crate) fn token(&self) -> String {
-        format!("{:016x}{:x}", self.started_as.0, self.tokens.fetch_add(1, Ordering::Relaxed))
+    pub(crate) fn unique_token(&self) -> String {
+        format!("{:016x}{:x}", self.initial_origin.0, self.next_token.fetch_add(1, Ordering::Relaxed))
     }
 
     /// Returns this node's shared instance of `T` for `name`, creating it if needed. It lives while it is referenced.
-    pub(crate) fn part<T: Any + Send + Sync>(&self, name: &str, make: impl FnOnce() -> T) -> Arc<T> {
-        let (mut parts, key) = (self.parts.lock(), (TypeId::of::<T>(), name.to_owned()));
-        parts.get(&key).and_then(|part| part.upgrade()?.downcast().ok()).unwrap_or_else(|| {
-            let part = Arc::new(make());
-            parts.retain(|_, part| part.strong_count() > 0);
-            parts.insert(key, Arc::downgrade(&part) as _);
-            part
+    pub(crate) fn shared_instance<T: Any + Send + Sync>(&self, name: &str, make: impl FnOnce() -> T) -> Arc<T> {
+        let (mut instances, key) = (self.instances.lock(), (TypeId::of::<T>(), name.to_owned()));
+        instances.get(&key).and_then(|instance| instance.upgrade()?.downcast().ok()).unwrap_or_else(|| {
+            let instance = Arc::new(make());
+            instances.retain(|_, instance| instance.strong_count() > 0);
+            instances.insert(key, Arc::downgrade(&instance) as _);
+            instance
         })
     }
 
     /// Waits until the node has loaded the cluster's data. Returns false if it leaves or stops first.
-    pub(crate) async fn ready(&self) -> bool {
+    pub(crate) async fn wait_until_ready(&self) -> bool {
         let mut backoff = RETRY_BACKOFF;
         while !self.leaving.is_cancelled() && self.presence.shared().read(|state, _| state.ready().is_none()) {
             sleep(backoff.next_span()).await;
@@ -109,10 +109,10 @@ impl Site {
     pub(crate) async fn leave(&self) {
         self.leaving.cancel();
         self.hosts.close();
-        let _ = timeout(HANDOVER, self.hosts.wait()).await;
+        let _ = timeout(HANDOVER_TIMEOUT, self.hosts.wait()).await;
         // Keep the lease while any actor remains: a handler that is blocking its thread may still act.
-        if self.actors.load(Ordering::Acquire) == 0 {
-            let _ = timeout(LAST_CALL, self.end_lease()).await;
+        if self.actor_count.load(Ordering::Acquire) == 0 {
+            let _ = timeout(RELEASE_TIMEOUT, self.release_lease()).await;
         }
     }
 
@@ -125,6 +125,6 @@ impl Site {
 }
 
 /// Returns the result of a command that completes synchronously on the local replica. Panics if it would wait.
-pub(crate) fn at_once<T>(command: impl Future<Output = T>) -> T {
+pub(crate) fn expect_ready<T>(command: impl Future<Output = T>) -> T {
     command.now_or_never().expect("a local command without acknowledgement completes immediately")
 }

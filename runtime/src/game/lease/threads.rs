@@ -12,60 +12,60 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinSet, LocalSet};
 use tokio_util::sync::CancellationToken;
 
-type Start = Box<dyn FnOnce(&mut JoinSet<()>) + Send>;
+type SpawnFn = Box<dyn FnOnce(&mut JoinSet<()>) + Send>;
 
 pub(crate) struct Threads {
-    pub(crate) of_node: Spawner,
+    pub(crate) node: Spawner,
     /// Each thread is started lazily, with its first actor.
-    of_actors: Vec<OnceLock<Spawner>>,
-    ended: CancellationToken,
+    actors: Vec<OnceLock<Spawner>>,
+    shutdown: CancellationToken,
 }
 
 /// Spawns tasks on one thread, from any thread. The tasks are cancelled when the node stops.
 #[derive(Clone)]
-pub(crate) struct Spawner(mpsc::UnboundedSender<Start>);
+pub(crate) struct Spawner(mpsc::UnboundedSender<SpawnFn>);
 
 impl Threads {
     /// Must be called on the node's thread.
     pub(crate) fn new(is_simulated: bool) -> Self {
-        let ((of_node, starts), ended) = (mpsc::unbounded_channel(), CancellationToken::new());
-        tokio::task::spawn_local(run(starts, ended.clone()));
+        let ((node, starts), shutdown) = (mpsc::unbounded_channel(), CancellationToken::new());
+        tokio::task::spawn_local(run(starts, shutdown.clone()));
         let count = if is_simulated { 0 } else { thread::available_parallelism().map_or(1, NonZeroUsize::get) };
-        Self { of_node: Spawner(of_node), of_actors: vec![OnceLock::new(); count], ended }
+        Self { node: Spawner(node), actors: vec![OnceLock::new(); count], shutdown }
     }
 
     /// Returns an actor's thread. An id always maps to the same thread, so two local instances cannot run in parallel.
-    pub(crate) fn of_actor(&self, id: &str) -> &Spawner {
+    pub(crate) fn for_actor(&self, id: &str) -> &Spawner {
         let hash = xxhash_rust::xxh3::xxh3_64(id.as_bytes()) as usize;
-        let Some(index) = hash.checked_rem(self.of_actors.len()) else { return &self.of_node };
-        self.of_actors[index].get_or_init(|| {
-            Spawner::on_new_thread("headcount-actors", self.ended.clone()).unwrap_or_else(|error| {
+        let Some(index) = hash.checked_rem(self.actors.len()) else { return &self.node };
+        self.actors[index].get_or_init(|| {
+            Spawner::on_new_thread("headcount-actors", self.shutdown.clone()).unwrap_or_else(|error| {
                 tracing::error!("cannot start a thread for actors, so they run on the node's thread: {error}");
-                self.of_node.clone()
+                self.node.clone()
             })
         })
     }
 
     pub(super) fn close(&self) {
-        self.ended.cancel();
+        self.shutdown.cancel();
     }
 }
 
 impl Spawner {
     /// Starts a thread that runs until `shutdown` is cancelled.
-    pub(crate) fn on_new_thread(name: &str, ended: CancellationToken) -> std::io::Result<Self> {
+    pub(crate) fn on_new_thread(name: &str, shutdown: CancellationToken) -> std::io::Result<Self> {
         let (spawner, starts) = mpsc::unbounded_channel();
-        let (tell, told) = std::sync::mpsc::channel();
+        let (error_sender, startup_error) = std::sync::mpsc::channel();
         thread::Builder::new().name(name.to_owned()).spawn(
             move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => {
-                    drop(tell);
-                    LocalSet::new().block_on(&runtime, run(starts, ended));
+                    drop(error_sender);
+                    LocalSet::new().block_on(&runtime, run(starts, shutdown));
                 }
-                Err(error) => drop(tell.send(error)),
+                Err(error) => drop(error_sender.send(error)),
             },
         )?;
-        told.recv().map_or(Ok(Self(spawner)), Err)
+        startup_error.recv().map_or(Ok(Self(spawner)), Err)
     }
 
     pub(crate) fn spawn<F: Future<Output = ()> + 'static>(&self, make: impl FnOnce() -> F + Send + 'static) {
@@ -74,12 +74,12 @@ impl Spawner {
     }
 }
 
-async fn run(mut starts: mpsc::UnboundedReceiver<Start>, ended: CancellationToken) {
+async fn run(mut starts: mpsc::UnboundedReceiver<SpawnFn>, shutdown: CancellationToken) {
     let mut tasks = JoinSet::new();
     loop {
         tokio::select! {
             biased;
-            () = ended.cancelled() => return,
+            () = shutdown.cancelled() => return,
             Some(_) = tasks.join_next() => {}
             Some(start) = starts.recv() => start(&mut tasks),
         }

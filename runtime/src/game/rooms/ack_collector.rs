@@ -14,46 +14,53 @@ use futures::StreamExt as _;
 use futures::channel::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use parking_lot::Mutex;
 
-use crate::rpc::{Heard, Incoming, Receiver, Replies, RequestError, envelope};
+use crate::rpc::{IncomingRequest, ReceiverEvent, Replies, RequestError, RequestReceiver, envelope};
 
 /// Rounds numbered from here accept a node's last reply inside its final response, so that the reply and the end of the
 /// round arrive together. Nodes of version 0.1.1 count from zero and ignore the content of a final response.
-pub(crate) const TAKES_LAST_WORDS: u64 = 1 << 63;
+pub(crate) const FIRST_INLINE_REPLY_ROUND: u64 = 1 << 63;
 
 /// The open rounds of a namespace on this node.
 #[derive(Debug, Default)]
-pub(crate) struct Rounds {
+pub(crate) struct AckRounds {
     open: Mutex<BTreeMap<u64, UnboundedSender<Bytes>>>,
-    begun: AtomicU64,
+    started: AtomicU64,
 }
 
-impl Rounds {
+impl AckRounds {
     /// Starts a round. `send` receives the round number and sends the command.
-    pub(crate) fn begin(
+    pub(crate) fn start(
         self: &Arc<Self>,
-        ask: impl FnOnce(u64) -> Result<Replies<Bytes>, RequestError>,
-    ) -> Result<Round, RequestError> {
-        let number = TAKES_LAST_WORDS + self.begun.fetch_add(1, Ordering::Relaxed);
-        let (sender, coming) = mpsc::unbounded();
+        send: impl FnOnce(u64) -> Result<Replies<Bytes>, RequestError>,
+    ) -> Result<AckRound, RequestError> {
+        let number = FIRST_INLINE_REPLY_ROUND + self.started.fetch_add(1, Ordering::Relaxed);
+        let (sender, incoming) = mpsc::unbounded();
         self.open.lock().insert(number, sender);
-        let nodes = ask(number).inspect_err(|_| drop(self.open.lock().remove(&number)))?;
-        Ok(Round { rounds: Arc::clone(self), number, awaited: nodes.expected(), nodes, coming, come: VecDeque::new() })
+        let nodes = send(number).inspect_err(|_| drop(self.open.lock().remove(&number)))?;
+        Ok(AckRound {
+            rounds: Arc::clone(self),
+            number,
+            pending_nodes: nodes.expected(),
+            nodes,
+            incoming,
+            buffered: VecDeque::new(),
+        })
     }
 
     /// Adds a socket's reply to its round. Replies to finished rounds are dropped.
-    pub(crate) fn take(&self, number: u64, reply: Bytes) {
+    pub(crate) fn push_reply(&self, number: u64, reply: Bytes) {
         if let Some(round) = self.open.lock().get(&number) {
             let _ = round.unbounded_send(reply);
         }
     }
 
     /// Returns the receiver for replies from other nodes.
-    pub(crate) fn receiver(self: Arc<Self>) -> Receiver {
-        Arc::new(move |heard| {
+    pub(crate) fn receiver(self: Arc<Self>) -> RequestReceiver {
+        Arc::new(move |event| {
             // Gaps can be ignored: the sender of a lost reply still ends the round.
-            let Heard::Request(Incoming { from, value, .. }) = heard else { return };
-            match envelope::open(&value) {
-                Ok((number, reply)) => self.take(number, reply),
+            let ReceiverEvent::Request(IncomingRequest { from, value, .. }) = event else { return };
+            match envelope::decode(&value) {
+                Ok((number, reply)) => self.push_reply(number, reply),
                 Err(error) => tracing::warn!(peer = %from, "a socket's reply from {from} was ignored: {error}"),
             }
         })
@@ -61,37 +68,41 @@ impl Rounds {
 }
 
 /// The encoded replies to one packet. Ends when every node has sent its final response, been lost or timed out.
-pub(crate) struct Round {
-    rounds: Arc<Rounds>,
+pub(crate) struct AckRound {
+    rounds: Arc<AckRounds>,
     number: u64,
     pub(super) nodes: Replies<Bytes>,
     /// The number of nodes that may still send replies.
-    awaited: usize,
-    coming: UnboundedReceiver<Bytes>,
-    come: VecDeque<Bytes>,
+    pending_nodes: usize,
+    incoming: UnboundedReceiver<Bytes>,
+    buffered: VecDeque<Bytes>,
 }
 
-impl Round {
+impl AckRound {
     pub(crate) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        let (is_open, mut last_words) = (self.awaited > 0, Vec::new());
-        while is_open && let Poll::Ready(Some((_, word))) = self.nodes.poll_next_unpin(context) {
-            self.awaited -= 1;
+        let (is_open, mut inline_replies) = (self.pending_nodes > 0, Vec::new());
+        while is_open && let Poll::Ready(Some((_, response))) = self.nodes.poll_next_unpin(context) {
+            self.pending_nodes -= 1;
             // A final response without a reply is empty, or contains only the codec's version byte.
-            last_words.extend(word.ok().filter(|word| word.len() > 1));
+            inline_replies.extend(response.ok().filter(|response| response.len() > 1));
         }
-        while is_open && let Poll::Ready(Some(reply)) = self.coming.poll_next_unpin(context) {
-            self.come.push_back(reply);
+        while is_open && let Poll::Ready(Some(reply)) = self.incoming.poll_next_unpin(context) {
+            self.buffered.push_back(reply);
         }
-        self.come.extend(last_words);
-        if self.has_ended() || !self.come.is_empty() { Poll::Ready(self.come.pop_front()) } else { Poll::Pending }
+        self.buffered.extend(inline_replies);
+        if self.has_ended() || !self.buffered.is_empty() {
+            Poll::Ready(self.buffered.pop_front())
+        } else {
+            Poll::Pending
+        }
     }
 
     pub(crate) fn has_ended(&self) -> bool {
-        self.awaited == 0 && self.come.is_empty()
+        self.pending_nodes == 0 && self.buffered.is_empty()
     }
 }
 
-impl Drop for Round {
+impl Drop for AckRound {
     fn drop(&mut self) {
         self.rounds.open.lock().remove(&self.number);
     }

@@ -8,44 +8,44 @@ use std::sync::Arc;
 use bytes::Bytes;
 use headcount_cluster::NodeId;
 
-use super::ack_collector::Round;
+use super::ack_collector::AckRound;
 use super::namespace::Namespace;
-use crate::rpc::transport::To;
-use crate::rpc::{Owed, envelope};
+use crate::rpc::transport::Recipients;
+use crate::rpc::{Responder, envelope};
 
 /// Forwards the local sockets' replies to one packet. Dropping the last handle sends the final response.
 #[derive(Debug)]
-pub(super) struct Replying {
+pub(super) struct AckForwarder {
     pub(super) namespace: Arc<Namespace>,
-    /// The requesting node, or `None` for this node.
-    pub(super) asker: Option<NodeId>,
+    /// The requesting node, or `Disconnected` for this node.
+    pub(super) requester: Option<NodeId>,
     pub(super) number: u64,
     /// The responder for the final response.
-    pub(super) end: Option<Owed>,
+    pub(super) responder: Option<Responder>,
 }
 
-impl Replying {
+impl AckForwarder {
     /// Forwards a socket's reply to the requesting node.
     pub(super) fn reply(&self, socket: &str, payload: &Bytes) {
-        let (namespace, socket) = (&self.namespace, envelope::seal(&socket));
-        let Some(asker) = self.asker.clone() else {
-            return namespace.rounds.take(self.number, [&socket[..], payload].concat().into());
+        let (namespace, socket) = (&self.namespace, envelope::encode(&socket));
+        let Some(requester) = self.requester.clone() else {
+            return namespace.rounds.push_reply(self.number, [&socket[..], payload].concat().into());
         };
-        let reply = [&envelope::seal(&self.number)[..], &socket, payload];
-        namespace.exchange.tell(&To::Nodes(vec![asker]), &topic_of(&namespace.name), &reply);
+        let reply = [&envelope::encode(&self.number)[..], &socket, payload];
+        namespace.dispatcher.send_one_way(&Recipients::Nodes(vec![requester]), &request_name(&namespace.name), &reply);
     }
 }
 
-impl Drop for Replying {
+impl Drop for AckForwarder {
     fn drop(&mut self) {
-        if let Some(end) = self.end.take() {
-            end.give(Bytes::new());
+        if let Some(responder) = self.responder.take() {
+            responder.reply(Bytes::new());
         }
     }
 }
 
 /// The request name for a namespace's acknowledgements.
-pub(super) fn topic_of(namespace: &str) -> String {
+pub(super) fn request_name(namespace: &str) -> String {
     format!("rooms-acks:{namespace}")
 }
 
@@ -56,7 +56,7 @@ pub struct Acks {
     /// Keeps the namespace open, which is required to receive replies.
     pub(super) _namespace: Arc<Namespace>,
     pub(super) expected: usize,
-    pub(super) round: Round,
+    pub(super) round: AckRound,
 }
 
 impl Acks {
@@ -71,10 +71,10 @@ impl Acks {
         self.round.nodes.missing()
     }
 
-    /// Returns the next reply with its socket's id, or `None` after the last. Cancel safe: no reply is lost.
+    /// Returns the next reply with its socket's id, or `Disconnected` after the last. Cancel safe: no reply is lost.
     pub async fn recv(&mut self) -> Option<(String, Bytes)> {
         loop {
-            match envelope::open(&std::future::poll_fn(|context| self.round.poll_next(context)).await?) {
+            match envelope::decode(&std::future::poll_fn(|context| self.round.poll_next(context)).await?) {
                 Ok(reply) => return Some(reply),
                 Err(error) => tracing::warn!("a socket's reply was ignored: {error}"),
             }

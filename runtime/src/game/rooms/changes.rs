@@ -8,7 +8,7 @@ use std::fmt;
 
 use headcount_presence::{ChangeKind, Error, Watch, WatchEvent, Watching as _};
 
-use super::directory::{Directory, Store, text};
+use super::directory::{Directory, DirectoryStore, lossy_string};
 
 /// A change to a room, on any node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,34 +43,34 @@ pub enum RoomChange {
 /// A stream of room changes on all nodes. It starts with the existing rooms and ends when the node stops.
 pub struct RoomChanges {
     watch: Watch,
-    prefix: usize,
+    prefix_len: usize,
     rooms: BTreeMap<String, BTreeSet<String>>,
-    ready: VecDeque<RoomChange>,
+    pending: VecDeque<RoomChange>,
 }
 
 impl RoomChanges {
-    pub(super) async fn follow(directory: &Directory) -> Result<Self, Error> {
+    pub(super) async fn open(directory: &Directory) -> Result<Self, Error> {
         let prefix = &directory.keys.rooms;
         let watch = match &directory.store {
-            Store::Cluster(presence) => presence.watch_prefix(prefix).await?,
+            DirectoryStore::Cluster(presence) => presence.watch_prefix(prefix).await?,
             #[cfg(feature = "redis")]
-            Store::Redis(presence, _) => return Err(presence.cannot_be_watched()),
+            DirectoryStore::Redis(presence, _) => return Err(presence.watch_unsupported()),
         };
-        let mut changes = Self { watch, prefix: prefix.len(), rooms: BTreeMap::new(), ready: VecDeque::new() };
+        let mut changes = Self { watch, prefix_len: prefix.len(), rooms: BTreeMap::new(), pending: VecDeque::new() };
         changes.catch_up()?;
         Ok(changes)
     }
 
-    /// Returns the next change, or `None` once the node has stopped. Cancel safe: no change is lost.
+    /// Returns the next change, or `Disconnected` once the node has stopped. Cancel safe: no change is lost.
     pub async fn recv(&mut self) -> Option<RoomChange> {
         loop {
-            if let Some(change) = self.ready.pop_front() {
+            if let Some(change) = self.pending.pop_front() {
                 return Some(change);
             }
             match self.watch.recv().await? {
                 WatchEvent::Change(change) => {
-                    let Some(socket) = change.field.as_deref().map(text) else { continue };
-                    let room = text(&change.key[self.prefix..]);
+                    let Some(socket) = change.field.as_deref().map(lossy_string) else { continue };
+                    let room = lossy_string(&change.key[self.prefix_len..]);
                     match change.kind {
                         ChangeKind::Added => self.joined(room, socket),
                         ChangeKind::Removed | ChangeKind::Expired => self.left(&room, socket),
@@ -85,20 +85,20 @@ impl RoomChanges {
 
     /// Queues the difference between the current state and the state reported so far.
     fn catch_up(&mut self) -> Result<(), Error> {
-        let mut there: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        let mut current: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
         for change in self.watch.current()? {
-            if let Some(socket) = change.field.as_deref().map(text) {
-                there.entry(text(&change.key[self.prefix..])).or_default().insert(socket);
+            if let Some(socket) = change.field.as_deref().map(lossy_string) {
+                current.entry(lossy_string(&change.key[self.prefix_len..])).or_default().insert(socket);
             }
         }
-        let told = self.rooms.clone();
-        for (room, sockets) in &told {
-            let now = there.get(room);
+        let reported = self.rooms.clone();
+        for (room, sockets) in &reported {
+            let now = current.get(room);
             for socket in sockets.iter().filter(|socket| now.is_none_or(|now| !now.contains(*socket))) {
                 self.left(room, socket.clone());
             }
         }
-        for (room, sockets) in there {
+        for (room, sockets) in current {
             for socket in sockets {
                 self.joined(room.clone(), socket);
             }
@@ -109,21 +109,21 @@ impl RoomChanges {
     fn joined(&mut self, room: String, socket: String) {
         let sockets = self.rooms.entry(room.clone()).or_default();
         if sockets.is_empty() {
-            self.ready.push_back(RoomChange::Created { room: room.clone() });
+            self.pending.push_back(RoomChange::Created { room: room.clone() });
         }
         if sockets.insert(socket.clone()) {
-            self.ready.push_back(RoomChange::Joined { room, socket });
+            self.pending.push_back(RoomChange::Joined { room, socket });
         }
     }
 
     fn left(&mut self, room: &str, socket: String) {
         let Some(sockets) = self.rooms.get_mut(room) else { return };
         if sockets.remove(&socket) {
-            self.ready.push_back(RoomChange::Left { room: room.to_owned(), socket });
+            self.pending.push_back(RoomChange::Left { room: room.to_owned(), socket });
         }
         if sockets.is_empty() {
             self.rooms.remove(room);
-            self.ready.push_back(RoomChange::Deleted { room: room.to_owned() });
+            self.pending.push_back(RoomChange::Deleted { room: room.to_owned() });
         }
     }
 }

@@ -10,8 +10,8 @@ use crate::rpc::{Replies, RequestError, envelope};
 
 /// A filter that selects sockets.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Choice {
-    /// Selects the sockets in any of these rooms, or all sockets if `None`.
+pub(crate) struct SocketFilter {
+    /// Selects the sockets in any of these rooms, or all sockets if `Disconnected`.
     pub(crate) to: Option<Vec<String>>,
     /// Excludes the sockets in any of these rooms.
     pub(crate) except: Vec<String>,
@@ -19,51 +19,51 @@ pub(crate) struct Choice {
 
 /// A command that the receiving node executes on its selected sockets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Order {
+pub(crate) enum RoomCommand {
     /// Deliver the packet that follows.
-    Packet { choice: Choice, from: Option<String>, volatile: bool },
+    Packet { filter: SocketFilter, from: Option<String>, volatile: bool },
     /// Deliver the packet that follows, and forward each socket's reply tagged with `round`.
-    Ask { choice: Choice, from: Option<String>, round: u64 },
+    Ask { filter: SocketFilter, from: Option<String>, round: u64 },
     /// Add the sockets to rooms.
-    Join { choice: Choice, rooms: Vec<String> },
+    Join { filter: SocketFilter, rooms: Vec<String> },
     /// Remove the sockets from rooms.
-    Leave { choice: Choice, rooms: Vec<String> },
+    Leave { filter: SocketFilter, rooms: Vec<String> },
     /// Disconnect the sockets.
-    Disconnect { choice: Choice },
+    Disconnect { filter: SocketFilter },
 }
 
 /// The combined result of a command on one or more nodes.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Done {
+pub(crate) struct CommandResult {
     /// The number of sockets for which the command succeeded.
     pub(crate) sockets: u64,
     /// Descriptions of the failures.
     pub(crate) failures: Vec<String>,
     /// Whether a node that reported no result may have executed the command, or may still do so.
     #[serde(skip)]
-    pub(crate) is_unsure: bool,
+    pub(crate) is_uncertain: bool,
 }
 
-impl Done {
+impl CommandResult {
     /// Adds the results from other nodes.
-    pub(crate) async fn and(mut self, mut replies: Replies<Bytes>) -> Self {
+    pub(crate) async fn merge_replies(mut self, mut replies: Replies<Bytes>) -> Self {
         while let Some((_, reply)) = replies.recv().await {
-            match reply.map(|reply| envelope::open::<Self>(&reply)) {
+            match reply.map(|reply| envelope::decode::<Self>(&reply)) {
                 Ok(Ok((Self { sockets, failures, .. }, _))) => {
                     self.sockets += sockets;
                     self.failures.extend(failures);
                 }
                 // The node has just closed the namespace, so it has no selected sockets.
                 Err(RequestError::NotServed { .. }) => {}
-                Ok(Err(error)) => self.fail(&error, true),
-                Err(error) => self.fail(&error, error.may_have_been_executed()),
+                Ok(Err(error)) => self.record_failure(&error, true),
+                Err(error) => self.record_failure(&error, error.may_have_been_executed()),
             }
         }
         self
     }
 
-    fn fail(&mut self, error: &impl ToString, may_be_done: bool) {
+    fn record_failure(&mut self, error: &impl ToString, may_have_executed: bool) {
         self.failures.push(error.to_string());
-        self.is_unsure |= may_be_done;
+        self.is_uncertain |= may_have_executed;
     }
 }

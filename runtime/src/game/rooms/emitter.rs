@@ -8,14 +8,14 @@ use bytes::Bytes;
 use headcount_cluster::ClusterKey;
 use serde::de::DeserializeOwned;
 
-use super::command::Order;
-use super::relay::{Relay, SocketRow};
+use super::command::RoomCommand;
+use super::relay::{Relay, SocketRecord};
 use super::{Names, Selection, SocketInfo};
-use crate::rpc::client::{Caller, ClientError, Then};
+use crate::rpc::client::{ClientError, FailoverPolicy, RpcClient};
 use crate::rpc::envelope;
 
 /// The default timeout of a call. See [`Emitter::timeout`].
-const WITHIN: Duration = Duration::from_secs(5);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sends packets to sockets from a process that is not a node, such as a web backend, a job or a script. It has one
 /// connection to one node and holds no replica.
@@ -48,7 +48,7 @@ const WITHIN: Duration = Duration::from_secs(5);
 /// [`ClientError::may_have_been_executed`] to distinguish it from a call that is safe to retry.
 #[derive(Clone)]
 pub struct Emitter {
-    caller: Arc<Caller>,
+    client: Arc<RpcClient>,
     namespace: Arc<str>,
     within: Duration,
 }
@@ -79,7 +79,7 @@ impl Emitter {
     /// # Panics
     /// If called outside a tokio runtime.
     pub async fn connect_to(cluster: &str, nodes: impl Names) -> Result<Self, ClientError> {
-        Self::connect_by(cluster, None, nodes).await
+        Self::connect_inner(cluster, None, nodes).await
     }
 
     /// Like [`connect_to`](Self::connect_to), for a cluster that requires a cluster key.
@@ -90,12 +90,12 @@ impl Emitter {
     /// # Panics
     /// If called outside a tokio runtime.
     pub async fn connect_with_key(cluster: &str, key: ClusterKey, nodes: impl Names) -> Result<Self, ClientError> {
-        Self::connect_by(cluster, Some(key), nodes).await
+        Self::connect_inner(cluster, Some(key), nodes).await
     }
 
-    async fn connect_by(cluster: &str, key: Option<ClusterKey>, nodes: impl Names) -> Result<Self, ClientError> {
-        let caller = Caller::connect(cluster, key, nodes.names(), Then::GoOn).await?;
-        Ok(Self { caller: Arc::new(caller), namespace: "/".into(), within: WITHIN })
+    async fn connect_inner(cluster: &str, key: Option<ClusterKey>, nodes: impl Names) -> Result<Self, ClientError> {
+        let client = RpcClient::connect(cluster, key, nodes.names(), FailoverPolicy::Always).await?;
+        Ok(Self { client: Arc::new(client), namespace: "/".into(), within: DEFAULT_TIMEOUT })
     }
 
     /// Returns an emitter for another namespace that shares this connection.
@@ -135,36 +135,36 @@ impl Emitter {
 
     /// Returns the name of the connected node, or `None` while reconnecting.
     pub fn node(&self) -> Option<String> {
-        self.caller.standing().node
+        self.client.status().node
     }
 
     /// Returns the addresses that failed during the last connection attempt, each with an error message.
     pub fn failed(&self) -> Vec<(String, String)> {
-        self.caller.standing().failed
+        self.client.status().failed
     }
 
     /// Publishes a message to a pub/sub topic. Returns the number of subscribers that it was sent to.
     #[doc(hidden)] // for the npm package, whose servers communicate over topics
     pub async fn publish(&self, topic: &str, message: &[u8]) -> Result<u64, ClientError> {
-        let value = [&envelope::seal(&topic)[..], message].concat();
-        understand(&self.caller.call(Relay::PUBLISH, value.into(), self.within).await?)
+        let value = [&envelope::encode(&topic)[..], message].concat();
+        decode_reply(&self.client.call(Relay::PUBLISH, value.into(), self.within).await?)
     }
 
     /// Sends a request to one of the nodes that serve `name`. Returns whether such a node exists.
     #[doc(hidden)] // for the npm package, whose servers store emitted packets for clients that reconnect
     pub async fn ask(&self, name: &str, value: &[u8]) -> Result<bool, ClientError> {
-        let value = [&envelope::seal(&name)[..], value].concat();
-        match self.caller.call(Relay::ASK, value.into(), self.within).await {
+        let value = [&envelope::encode(&name)[..], value].concat();
+        match self.client.call(Relay::ASK, value.into(), self.within).await {
             // A node older than 0.1.2 does not know this request.
             Err(ClientError::Refused { .. }) => Ok(false),
-            reply => understand(&reply?),
+            reply => decode_reply(&reply?),
         }
     }
 
     /// Sends a command and returns the number of selected sockets.
-    async fn send(&self, order: &Order, packet: &[u8]) -> Result<u64, ClientError> {
-        let value = [&envelope::seal(&self.namespace)[..], &envelope::seal(order), packet].concat();
-        understand(&self.caller.call(Relay::ORDER, value.into(), self.within).await?)
+    async fn send(&self, command: &RoomCommand, packet: &[u8]) -> Result<u64, ClientError> {
+        let value = [&envelope::encode(&self.namespace)[..], &envelope::encode(command), packet].concat();
+        decode_reply(&self.client.call(Relay::COMMAND, value.into(), self.within).await?)
     }
 }
 
@@ -184,47 +184,47 @@ impl fmt::Debug for Emitter {
 impl Selection<Emitter> {
     /// Sends a packet to the selected sockets and returns their number.
     pub async fn broadcast(self, packet: impl Into<Bytes>) -> Result<u64, ClientError> {
-        let order = Order::Packet { choice: self.choice, from: None, volatile: self.volatile };
-        self.by.send(&order, &packet.into()).await
+        let command = RoomCommand::Packet { filter: self.filter, from: None, volatile: self.volatile };
+        self.source.send(&command, &packet.into()).await
     }
 
     /// Adds the selected sockets to rooms.
     pub async fn join(self, rooms: impl Names) -> Result<(), ClientError> {
-        let order = Order::Join { choice: self.choice, rooms: rooms.names() };
-        self.by.send(&order, b"").await.map(drop)
+        let command = RoomCommand::Join { filter: self.filter, rooms: rooms.names() };
+        self.source.send(&command, b"").await.map(drop)
     }
 
     /// Removes the selected sockets from rooms.
     pub async fn leave(self, rooms: impl Names) -> Result<(), ClientError> {
-        let order = Order::Leave { choice: self.choice, rooms: rooms.names() };
-        self.by.send(&order, b"").await.map(drop)
+        let command = RoomCommand::Leave { filter: self.filter, rooms: rooms.names() };
+        self.source.send(&command, b"").await.map(drop)
     }
 
     /// Disconnects the selected sockets. Their streams end after the events that are already queued.
     pub async fn disconnect(self) -> Result<(), ClientError> {
-        self.by.send(&Order::Disconnect { choice: self.choice }, b"").await.map(drop)
+        self.source.send(&RoomCommand::Disconnect { filter: self.filter }, b"").await.map(drop)
     }
 
     /// Returns the number of selected sockets.
     #[doc(hidden)] // for the npm package
     pub async fn count(self) -> Result<u64, ClientError> {
-        let Emitter { caller, namespace, within } = self.by;
-        let value = [envelope::seal(&namespace), envelope::seal(&self.choice)].concat();
-        understand(&caller.call(Relay::COUNT, value.into(), within).await?)
+        let Emitter { client, namespace, within } = self.source;
+        let value = [envelope::encode(&namespace), envelope::encode(&self.filter)].concat();
+        decode_reply(&client.call(Relay::COUNT, value.into(), within).await?)
     }
 
     /// Returns the details of the selected sockets, sorted by id, from the connected node's replica.
     pub async fn fetch_sockets(self) -> Result<Vec<SocketInfo>, ClientError> {
-        let Emitter { caller, namespace, within } = self.by;
-        let value = [envelope::seal(&namespace), envelope::seal(&self.choice)].concat();
-        let reply = caller.call(Relay::SOCKETS, value.into(), within).await?;
-        let sockets: Vec<SocketRow> = understand(&reply)?;
+        let Emitter { client, namespace, within } = self.source;
+        let value = [envelope::encode(&namespace), envelope::encode(&self.filter)].concat();
+        let reply = client.call(Relay::SOCKETS, value.into(), within).await?;
+        let sockets: Vec<SocketRecord> = decode_reply(&reply)?;
         Ok(sockets.into_iter().map(|(id, node, data, rooms)| SocketInfo { id, node, data, rooms }).collect())
     }
 }
 
-fn understand<T: DeserializeOwned>(reply: &Bytes) -> Result<T, ClientError> {
-    match envelope::open(reply) {
+fn decode_reply<T: DeserializeOwned>(reply: &Bytes) -> Result<T, ClientError> {
+    match envelope::decode(reply) {
         Ok((value, _)) => Ok(value),
         Err(error) => Err(ClientError::NotUnderstood { reason: error.to_string() }),
     }

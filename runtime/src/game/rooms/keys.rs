@@ -24,43 +24,43 @@ const PREFIX: &str = "headcount:rooms:";
 /// The prefix of the sockets hash, the only key that socket.io-redis does not have. The number is the version of its
 /// value format.
 #[cfg(feature = "redis")]
-const SOCKETS: &str = "headcount:sockets:1:";
+const SOCKETS_PREFIX: &str = "headcount:sockets:1:";
 
 /// How many rooms are written concurrently. Bounded because Redis serves no other client during a write.
-const AT_A_TIME: usize = 30;
+const MAX_ROOMS_PER_WRITE: usize = 30;
 
 /// The names of a namespace's keys.
 #[derive(Debug)]
-pub(super) struct Keys {
+pub(super) struct NamespaceKeys {
     pub(super) sockets: String,
     /// The prefix of the rooms' keys.
     pub(super) rooms: String,
     rooms_of: String,
-    pub(super) places: String,
+    pub(super) node_rooms: String,
 }
 
 /// A change to a socket's entries.
 #[derive(Debug)]
-pub(super) enum Change {
+pub(super) enum SocketChange {
     /// A new value for the socket's field in the sockets hash.
-    Row(Vec<u8>),
+    Entry(Vec<u8>),
     Joined(Vec<String>),
     Left(Vec<String>),
 }
 
-impl Keys {
-    pub(super) fn in_cluster(namespace: &str) -> Self {
+impl NamespaceKeys {
+    pub(super) fn for_cluster(namespace: &str) -> Self {
         let key = |kind| format!("{PREFIX}{namespace}\0{kind}");
-        Self { sockets: key("i"), rooms: key("r"), rooms_of: key("s"), places: key("n") }
+        Self { sockets: key("i"), rooms: key("r"), rooms_of: key("s"), node_rooms: key("n") }
     }
 
     #[cfg(feature = "redis")]
-    pub(super) fn over_redis(key: &str, namespace: &str) -> Self {
+    pub(super) fn for_redis(key: &str, namespace: &str) -> Self {
         // Escape `#`, which terminates the namespace.
         let namespace = if namespace == "/" { "" } else { &namespace.replace('%', "%25").replace('#', "%23") };
         let sets = format!("{key}{namespace}#");
-        let sockets = format!("{SOCKETS}{key}{namespace}");
-        Self { sockets, rooms: sets.clone(), rooms_of: sets, places: String::new() }
+        let sockets = format!("{SOCKETS_PREFIX}{key}{namespace}");
+        Self { sockets, rooms: sets.clone(), rooms_of: sets, node_rooms: String::new() }
     }
 
     /// The key of the set of sockets in a room.
@@ -74,23 +74,23 @@ impl Keys {
     }
 
     /// Whether a room's set and a socket's set can have the same key.
-    pub(super) fn are_shared(&self) -> bool {
+    pub(super) fn has_shared_prefix(&self) -> bool {
         self.rooms == self.rooms_of
     }
 
     /// Writes a change through the socket's session.
-    pub(super) async fn write(&self, session: &impl Presence, id: &str, change: &Change) -> Result<(), Error> {
+    pub(super) async fn write(&self, session: &impl Presence, id: &str, change: &SocketChange) -> Result<(), Error> {
         match change {
-            Change::Row(value) => session.hset(&self.sockets, id, value).await.map(drop),
-            Change::Joined(rooms) => {
-                for rooms in rooms.chunks(AT_A_TIME) {
+            SocketChange::Entry(value) => session.hset(&self.sockets, id, value).await.map(drop),
+            SocketChange::Joined(rooms) => {
+                for rooms in rooms.chunks(MAX_ROOMS_PER_WRITE) {
                     let joined = rooms.iter().map(|room| session.sadd(self.room(room), id));
                     try_join(session.sadd(self.rooms_of(id), rooms), try_join_all(joined)).await?;
                 }
                 Ok(())
             }
-            Change::Left(rooms) => {
-                for rooms in rooms.chunks(AT_A_TIME) {
+            SocketChange::Left(rooms) => {
+                for rooms in rooms.chunks(MAX_ROOMS_PER_WRITE) {
                     let left = rooms.iter().map(|room| session.srem(self.room(room), id));
                     try_join(session.srem(self.rooms_of(id), rooms), try_join_all(left)).await?;
                 }
@@ -106,7 +106,7 @@ mod tests {
 
     #[test]
     fn rooms_in_different_namespaces_have_different_keys() {
-        let key = |namespace, room| Keys::over_redis("socket.io", namespace).room(room);
+        let key = |namespace, room| NamespaceKeys::for_redis("socket.io", namespace).room(room);
         assert_eq!(key("/", "red"), "socket.io#red");
         assert_eq!(key("/chat", "red"), "socket.io/chat#red");
         assert_ne!(key("/a", "b#red"), key("/a#b", "red"));

@@ -7,67 +7,71 @@ use std::sync::Arc;
 
 use headcount_presence::pubsub::Mailbox;
 
-use super::command::Choice;
-use super::session::Session;
+use super::command::SocketFilter;
+use super::session::SocketSession;
 use super::socket::SocketEvent;
 
 /// A socket of this node.
 #[derive(Debug, Clone)]
-pub(super) struct Seat {
+pub(super) struct LocalSocket {
     pub(super) id: Arc<str>,
     pub(super) mailbox: Arc<Mailbox<SocketEvent>>,
     /// The session that owns the socket's entries.
-    pub(super) session: Session,
+    pub(super) session: SocketSession,
     /// Whether the socket receives `Moved` events.
-    pub(super) hears_moves: bool,
+    pub(super) wants_moves: bool,
 }
 
-impl Seat {
+impl LocalSocket {
     /// Notifies the socket that it was added to or removed from rooms.
-    pub(super) fn tell_moved(&self, joined: bool, rooms: &[String]) {
-        if self.hears_moves {
+    pub(super) fn notify_moved(&self, joined: bool, rooms: &[String]) {
+        if self.wants_moves {
             self.mailbox.push(SocketEvent::Moved { joined, rooms: rooms.to_vec() });
         }
     }
 }
 
 #[derive(Debug)]
-struct Entry {
-    seat: Seat,
+struct SocketEntry {
+    socket: LocalSocket,
     rooms: BTreeSet<Arc<str>>,
 }
 
 /// The local sockets of one namespace, numbered in connection order.
 #[derive(Debug, Default)]
-pub(super) struct Sockets {
-    entries: BTreeMap<u64, Entry>,
+pub(super) struct LocalSockets {
+    entries: BTreeMap<u64, SocketEntry>,
     by_id: BTreeMap<Arc<str>, u64>,
     rooms: BTreeMap<Arc<str>, BTreeSet<u64>>,
-    last: u64,
+    last_number: u64,
 }
 
-impl Sockets {
+impl LocalSockets {
     /// Adds a socket. Returns whether it is the first, or `None` if its id is in use.
-    pub(super) fn add(&mut self, seat: Seat) -> Option<bool> {
-        if self.by_id.contains_key(&seat.id) {
+    pub(super) fn add(&mut self, socket: LocalSocket) -> Option<bool> {
+        if self.by_id.contains_key(&socket.id) {
             return None;
         }
-        self.last += 1;
-        self.by_id.insert(Arc::clone(&seat.id), self.last);
-        self.entries.insert(self.last, Entry { seat, rooms: BTreeSet::new() });
+        self.last_number += 1;
+        self.by_id.insert(Arc::clone(&socket.id), self.last_number);
+        self.entries.insert(self.last_number, SocketEntry { socket, rooms: BTreeSet::new() });
         Some(self.entries.len() == 1)
     }
 
     /// Removes a socket if it has this mailbox; another socket may have reused the id. Returns the socket and the rooms
     /// that no longer have a local socket.
-    pub(super) fn remove(&mut self, id: &str, mailbox: &Arc<Mailbox<SocketEvent>>) -> Option<(Seat, Vec<Arc<str>>)> {
+    pub(super) fn remove(
+        &mut self,
+        id: &str,
+        mailbox: &Arc<Mailbox<SocketEvent>>,
+    ) -> Option<(LocalSocket, Vec<Arc<str>>)> {
         let number = *self.by_id.get(id)?;
-        if !Arc::ptr_eq(&self.entries.get(&number)?.seat.mailbox, mailbox) {
+        if !Arc::ptr_eq(&self.entries.get(&number)?.socket.mailbox, mailbox) {
             return None;
         }
         self.by_id.remove(id);
-        let Entry { seat, rooms } = self.entries.remove(&number)?;
-        Some((seat, rooms.into_iter().filter(|room| self.leave_room(number, room)).collect()))
+        let SocketEntry { socket, rooms } = self.entries.remove(&number)?;
+        Some((socket, rooms.into_iter().filter(|room| self.leave_room(number, room)).collect()))
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -102,9 +106,9 @@ impl Sockets {
         Some(left.into_iter().filter(|room| self.leave_room(number, room)).collect())
     }
 
-    pub(super) fn get(&self, id: &str) -> Option<&Seat> {
+    pub(super) fn get(&self, id: &str) -> Option<&LocalSocket> {
         let number = self.by_id.get(id)?;
-        self.entries.get(number).map(|entry| &entry.seat)
+        self.entries.get(number).map(|entry| &entry.socket)
     }
 
     /// Whether a socket has joined a room.
@@ -130,22 +134,22 @@ impl Sockets {
     }
 
     /// Calls `visit` once for each selected socket.
-    pub(super) fn for_each<'a>(&'a self, choice: &Choice, mut take: impl FnMut(&'a Seat)) {
-        let excepted: BTreeSet<u64> = choice.except.iter().flat_map(|room| self.in_room(room)).collect();
-        let mut take = |number: u64| {
+    pub(super) fn for_each<'a>(&'a self, filter: &SocketFilter, mut visit: impl FnMut(&'a LocalSocket)) {
+        let excepted: BTreeSet<u64> = filter.except.iter().flat_map(|room| self.in_room(room)).collect();
+        let mut visit = |number: u64| {
             if !excepted.contains(&number) {
-                take(&self.entries[&number].seat);
+                visit(&self.entries[&number].socket);
             }
         };
-        match choice.to.as_deref() {
-            None => self.entries.keys().copied().for_each(take),
-            Some([room]) => self.in_room(room).for_each(take),
+        match filter.to.as_deref() {
+            None => self.entries.keys().copied().for_each(visit),
+            Some([room]) => self.in_room(room).for_each(visit),
             Some(rooms) => rooms
                 .iter()
                 .flat_map(|room| self.in_room(room))
                 .collect::<BTreeSet<_>>()
                 .into_iter()
-                .for_each(&mut take),
+                .for_each(&mut visit),
         }
     }
 

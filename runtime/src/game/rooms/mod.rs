@@ -39,8 +39,8 @@ use bytes::Bytes;
 use headcount_presence::Error;
 
 #[cfg(feature = "socketioxide")]
-pub(crate) use self::command::Done;
-pub(crate) use self::directory::Store;
+pub(crate) use self::command::CommandResult;
+pub(crate) use self::directory::DirectoryStore;
 use self::namespace::Namespace;
 pub(crate) use self::namespace::Namespaces;
 use crate::Names;
@@ -49,7 +49,7 @@ use crate::rpc::{Asked, Replies, RequestError, ServeError, Serving};
 pub use self::acks::Acks;
 pub use self::changes::{RoomChange, RoomChanges};
 #[cfg(feature = "socketioxide")]
-pub(crate) use self::command::{Choice, Order};
+pub(crate) use self::command::{RoomCommand, SocketFilter};
 pub use self::emitter::Emitter;
 pub(crate) use self::relay::Relay;
 pub use self::selection::Selection;
@@ -161,7 +161,7 @@ impl Rooms {
     /// # Errors
     /// The same as for [`connect`](Self::connect).
     #[doc(hidden)] // for the npm package
-    pub async fn connect_told(&self, id: &str, data: impl Into<Bytes>) -> Result<Socket, RoomsError> {
+    pub async fn connect_with_moves(&self, id: &str, data: impl Into<Bytes>) -> Result<Socket, RoomsError> {
         Socket::connect(&self.namespace, id, data.into(), true).await
     }
 
@@ -218,12 +218,12 @@ impl Rooms {
     /// [`Error::TooMany`] at the watch limit, [`Error::Closed`], or [`Error::Backend`] with the Redis backend, which
     /// does not support watches.
     pub async fn changes(&self) -> Result<RoomChanges, Error> {
-        RoomChanges::follow(&self.namespace.directory).await
+        RoomChanges::open(&self.namespace.directory).await
     }
 
     /// Returns the number of nodes that have opened this namespace, including this one.
     pub fn server_count(&self) -> usize {
-        self.namespace.exchange.others(&self.namespace.topic).len() + 1
+        self.namespace.dispatcher.other_nodes(&self.namespace.request_name).len() + 1
     }
 
     /// Sends a message to the other servers of this namespace instead of their clients. It is delivered to the handlers
@@ -232,8 +232,8 @@ impl Rooms {
     /// # Errors
     /// [`RequestError`] if the message was not sent to any node.
     pub fn server_side_emit(&self, payload: impl Into<Bytes>) -> Result<Replies<Bytes>, RequestError> {
-        let name = self.namespace.server_side();
-        let others = self.namespace.exchange.others(&name);
+        let name = self.namespace.server_side_name();
+        let others = self.namespace.dispatcher.other_nodes(&name);
         self.namespace.requests().ask_each_bytes(others, &name, payload)
     }
 
@@ -249,7 +249,7 @@ impl Rooms {
         R: Into<Bytes>,
         F: Future<Output = R> + Send + 'static,
     {
-        self.namespace.requests().serve_bytes(&self.namespace.server_side(), handler).await
+        self.namespace.requests().serve_bytes(&self.namespace.server_side_name(), handler).await
     }
 }
 

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use headcount_cluster::NodeId;
 use headcount_presence::Error;
 
-use super::command::{Choice, Order};
+use super::command::{RoomCommand, SocketFilter};
 use super::{Acks, Names, Rooms, RoomsError, SocketInfo};
-use crate::rpc::transport::To;
+use crate::rpc::transport::Recipients;
 
 /// A set of sockets on any nodes, selected through [`Rooms`], a [`Socket`](super::Socket) or an
 /// [`Emitter`](super::Emitter). A socket that is in several selected rooms is included once.
@@ -21,28 +21,28 @@ use crate::rpc::transport::To;
 #[must_use = "a selection does nothing until it is used to send or query"]
 pub struct Selection<By = Rooms> {
     /// The handle through which the sockets are reached.
-    pub(super) by: By,
-    pub(super) choice: Choice,
+    pub(super) source: By,
+    pub(super) filter: SocketFilter,
     from: Option<String>,
     local: bool,
     pub(super) volatile: bool,
 }
 
 impl<By> Selection<By> {
-    pub(super) fn new(by: By) -> Self {
-        Self { by, choice: Choice::default(), from: None, local: false, volatile: false }
+    pub(super) fn new(source: By) -> Self {
+        Self { source, filter: SocketFilter::default(), from: None, local: false, volatile: false }
     }
 
     /// Selects the sockets in any of these rooms, in addition to rooms given earlier. Use a socket's id to select that
     /// socket.
     pub fn to(mut self, rooms: impl Names) -> Self {
-        self.choice.to.get_or_insert_default().extend(rooms.names());
+        self.filter.to.get_or_insert_default().extend(rooms.names());
         self
     }
 
     /// Excludes the sockets in any of these rooms.
     pub fn except(mut self, rooms: impl Names) -> Self {
-        self.choice.except.extend(rooms.names());
+        self.filter.except.extend(rooms.names());
         self
     }
 
@@ -76,13 +76,13 @@ impl Selection {
     /// [`Error::TooLarge`] or [`Error::Closed`]. No socket receives the packet.
     pub async fn broadcast(self, packet: impl Into<Bytes>) -> Result<(), Error> {
         let packet = packet.into();
-        self.by.namespace.check_packet(&packet)?;
+        self.source.namespace.check_packet(&packet)?;
         let to = self.recipients()?;
-        let Self { by: Rooms { namespace }, choice, from, volatile, .. } = self;
-        let order = Order::Packet { choice, from, volatile };
+        let Self { source: Rooms { namespace }, filter, from, volatile, .. } = self;
+        let command = RoomCommand::Packet { filter, from, volatile };
         // Local sockets do not wait for the network.
-        namespace.carry_out(order.clone(), &packet);
-        namespace.tell(&to, &order, &packet);
+        namespace.execute_local(command.clone(), &packet);
+        namespace.send(&to, &command, &packet);
         Ok(())
     }
 
@@ -93,8 +93,8 @@ impl Selection {
     #[doc(hidden)] // for the npm package, whose servers exchange more than the packet
     pub fn nodes(&self) -> Result<Vec<NodeId>, Error> {
         match self.recipients()? {
-            To::Nodes(nodes) => Ok(nodes),
-            To::All => Ok(self.by.namespace.exchange.others(&self.by.namespace.topic)),
+            Recipients::Nodes(nodes) => Ok(nodes),
+            Recipients::All => Ok(self.source.namespace.dispatcher.other_nodes(&self.source.namespace.request_name)),
         }
     }
 
@@ -105,9 +105,9 @@ impl Selection {
     #[doc(hidden)] // as above
     pub fn broadcast_at(self, nodes: Vec<NodeId>, packet: impl Into<Bytes>) -> Result<(), Error> {
         let packet = packet.into();
-        self.by.namespace.check_packet(&packet)?;
-        let order = Order::Packet { choice: self.choice, from: self.from, volatile: self.volatile };
-        self.by.namespace.tell(&To::Nodes(nodes), &order, &packet);
+        self.source.namespace.check_packet(&packet)?;
+        let command = RoomCommand::Packet { filter: self.filter, from: self.from, volatile: self.volatile };
+        self.source.namespace.send(&Recipients::Nodes(nodes), &command, &packet);
         Ok(())
     }
 
@@ -116,11 +116,11 @@ impl Selection {
     ///
     /// # Errors
     /// [`RoomsError::Presence`] if the packet is too large, or [`RoomsError::Request`]. No socket receives the packet.
-    pub async fn ask(self, packet: impl Into<Bytes>, within: Duration) -> Result<Acks, RoomsError> {
+    pub async fn ask(self, packet: impl Into<Bytes>, timeout: Duration) -> Result<Acks, RoomsError> {
         let packet = packet.into();
-        self.by.namespace.check_packet(&packet)?;
+        self.source.namespace.check_packet(&packet)?;
         let to = self.recipients()?;
-        self.by.namespace.ask(self.choice, self.from, to, &packet, within).await
+        self.source.namespace.ask(self.filter, self.from, to, &packet, timeout).await
     }
 
     /// Adds the selected sockets to rooms. Returns once the change has replicated, so that a packet sent to these rooms
@@ -132,7 +132,7 @@ impl Selection {
     pub async fn join(self, rooms: impl Names) -> Result<(), RoomsError> {
         let rooms = rooms.names();
         super::namespace::check_names("room", &rooms)?;
-        self.change(|choice| Order::Join { choice, rooms }).await
+        self.execute(|filter| RoomCommand::Join { filter, rooms }).await
     }
 
     /// Removes the selected sockets from rooms. Returns when every affected node has done so.
@@ -140,7 +140,7 @@ impl Selection {
     /// # Errors
     /// [`RoomsError::NotAll`], [`RoomsError::Request`], [`RoomsError::Presence`].
     pub async fn leave(self, rooms: impl Names) -> Result<(), RoomsError> {
-        self.change(|choice| Order::Leave { choice, rooms: rooms.names() }).await
+        self.execute(|filter| RoomCommand::Leave { filter, rooms: rooms.names() }).await
     }
 
     /// Disconnects the selected sockets. Their streams end after the events that are already queued. Returns when every
@@ -149,12 +149,12 @@ impl Selection {
     /// # Errors
     /// [`RoomsError::NotAll`], [`RoomsError::Request`], [`RoomsError::Presence`].
     pub async fn disconnect(self) -> Result<(), RoomsError> {
-        self.change(|choice| Order::Disconnect { choice }).await
+        self.execute(|filter| RoomCommand::Disconnect { filter }).await
     }
 
-    async fn change(self, order: impl FnOnce(Choice) -> Order) -> Result<(), RoomsError> {
+    async fn execute(self, command: impl FnOnce(SocketFilter) -> RoomCommand) -> Result<(), RoomsError> {
         let to = self.recipients()?;
-        self.by.namespace.change(to, order(self.choice)).await
+        self.source.namespace.execute(to, command(self.filter)).await
     }
 
     /// Returns the ids of the selected sockets, in byte order, from the local replica.
@@ -163,9 +163,9 @@ impl Selection {
     /// [`Error::Closed`].
     pub async fn ids(self) -> Result<Vec<String>, Error> {
         if self.local {
-            return Ok(self.by.namespace.ids_here(&self.choice));
+            return Ok(self.source.namespace.local_ids(&self.filter));
         }
-        Ok(self.by.namespace.directory.ids(&self.choice).await?.into_iter().collect())
+        Ok(self.source.namespace.directory.ids(&self.filter).await?.into_iter().collect())
     }
 
     /// Returns the details of the selected sockets, sorted by id, from the local replica.
@@ -173,22 +173,22 @@ impl Selection {
     /// # Errors
     /// [`Error::Closed`].
     pub async fn fetch_sockets(self) -> Result<Vec<SocketInfo>, Error> {
-        let namespace = Arc::clone(&self.by.namespace);
+        let namespace = Arc::clone(&self.source.namespace);
         namespace.directory.infos(&self.ids().await?).await
     }
 
     /// The other nodes that must receive the command.
-    fn recipients(&self) -> Result<To, Error> {
+    fn recipients(&self) -> Result<Recipients, Error> {
         if self.local {
-            return Ok(To::Nodes(Vec::new()));
+            return Ok(Recipients::Nodes(Vec::new()));
         }
-        let servers = self.by.namespace.exchange.others(&self.by.namespace.topic);
-        self.by.namespace.directory.recipients(&self.choice, servers)
+        let servers = self.source.namespace.dispatcher.other_nodes(&self.source.namespace.request_name);
+        self.source.namespace.directory.recipients(&self.filter, servers)
     }
 }
 
 impl<By> fmt::Debug for Selection<By> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Selection").field("choice", &self.choice).field("local", &self.local).finish_non_exhaustive()
+        f.debug_struct("Selection").field("choice", &self.filter).field("local", &self.local).finish_non_exhaustive()
     }
 }

@@ -14,29 +14,29 @@ use headcount_presence::{ClusterPresence, Error};
 use tokio::sync::mpsc;
 use tokio::sync::oneshot;
 
-use super::keys::{Change, Keys};
+use super::keys::{NamespaceKeys, SocketChange};
 #[cfg(feature = "redis")]
 use crate::RedisPresence;
 
 /// The owner of a socket's entries.
 #[derive(Debug, Clone)]
-pub(super) enum Session {
+pub(super) enum SocketSession {
     Cluster(ClusterPresence),
     #[cfg(feature = "redis")]
-    Redis(mpsc::UnboundedSender<(Change, Outcome)>),
+    Redis(mpsc::UnboundedSender<(SocketChange, ResultSender)>),
 }
 
 /// Reports the result of a write.
 #[cfg(feature = "redis")]
-type Outcome = oneshot::Sender<Result<(), Error>>;
+type ResultSender = oneshot::Sender<Result<(), Error>>;
 
 /// A write that has completed or is queued for Redis. It proceeds whether or not it is awaited.
 #[derive(Debug)]
 #[must_use = "the write may still fail"]
-pub(super) struct Written(Option<oneshot::Receiver<Result<(), Error>>>);
+pub(super) struct SocketWrite(Option<oneshot::Receiver<Result<(), Error>>>);
 
-impl Written {
-    pub(super) async fn done(self) -> Result<(), Error> {
+impl SocketWrite {
+    pub(super) async fn wait(self) -> Result<(), Error> {
         match self.0 {
             None => Ok(()),
             // The task is gone only if the socket's runtime has shut down.
@@ -45,11 +45,11 @@ impl Written {
     }
 }
 
-impl Session {
+impl SocketSession {
     /// Creates a session on the Redis backend and spawns its writer task.
     #[cfg(feature = "redis")]
-    pub(super) fn on_redis(session: RedisPresence, keys: Arc<Keys>, id: Arc<str>) -> Self {
-        let (changes, mut queued) = mpsc::unbounded_channel::<(Change, Outcome)>();
+    pub(super) fn for_redis(session: RedisPresence, keys: Arc<NamespaceKeys>, id: Arc<str>) -> Self {
+        let (changes, mut queued) = mpsc::unbounded_channel::<(SocketChange, ResultSender)>();
         tokio::spawn(async move {
             while let Some((change, outcome)) = queued.recv().await {
                 if let Err(Err(error)) = outcome.send(keys.write(&session, &id, &change).await) {
@@ -64,20 +64,20 @@ impl Session {
     /// Writes a change.
     ///
     /// # Errors
-    /// Errors from a cluster. Errors from Redis are reported through [`Written`].
+    /// Errors from a cluster. Errors from Redis are reported through [`SocketWrite`].
     #[cfg_attr(not(feature = "redis"), allow(clippy::needless_pass_by_value))] // with Redis, the change is queued
-    pub(super) fn write(&self, keys: &Keys, id: &str, change: Change) -> Result<Written, Error> {
+    pub(super) fn write(&self, keys: &NamespaceKeys, id: &str, change: SocketChange) -> Result<SocketWrite, Error> {
         match self {
             Self::Cluster(session) => {
-                keys.write(session, id, &change).at_once()?;
-                Ok(Written(None))
+                keys.write(session, id, &change).expect_ready()?;
+                Ok(SocketWrite(None))
             }
             #[cfg(feature = "redis")]
             Self::Redis(changes) => {
                 let (outcome, written) = oneshot::channel();
                 // If the task is gone, the receiver reports the error.
                 let _ = changes.send((change, outcome));
-                Ok(Written(Some(written)))
+                Ok(SocketWrite(Some(written)))
             }
         }
     }
@@ -85,10 +85,10 @@ impl Session {
 
 /// Completes a command on the local replica synchronously. This is valid unless the command requests an
 /// acknowledgement.
-pub(super) trait AtOnce: Future + Sized {
-    fn at_once(self) -> Self::Output {
+pub(super) trait ExpectReady: Future + Sized {
+    fn expect_ready(self) -> Self::Output {
         self.now_or_never().expect("a command on the local replica completes immediately")
     }
 }
 
-impl<T: Future> AtOnce for T {}
+impl<T: Future> ExpectReady for T {}

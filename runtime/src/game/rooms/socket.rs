@@ -7,10 +7,10 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
-use headcount_presence::pubsub::{Lossy, Mailbox};
+use headcount_presence::pubsub::{Mailbox, MailboxEvent};
 
-use super::acks::Replying;
-use super::local_sockets::Seat;
+use super::acks::AckForwarder;
+use super::local_sockets::LocalSocket;
 use super::namespace::Namespace;
 use super::{Names, Rooms, RoomsError, Selection};
 
@@ -49,7 +49,7 @@ pub enum SocketEvent {
     },
 }
 
-impl Lossy for SocketEvent {
+impl MailboxEvent for SocketEvent {
     fn gap(missed: u64) -> Self {
         Self::Gap { missed }
     }
@@ -68,9 +68,9 @@ impl Lossy for SocketEvent {
 pub struct Packet {
     /// The packet's content.
     pub payload: Bytes,
-    /// The id of the sending socket, or `None` if a server sent the packet.
+    /// The id of the sending socket, or `Disconnected` if a server sent the packet.
     pub from: Option<Arc<str>>,
-    pub(super) round: Option<(Arc<str>, Arc<Replying>)>,
+    pub(super) round: Option<(Arc<str>, Arc<AckForwarder>)>,
 }
 
 impl Packet {
@@ -92,15 +92,15 @@ impl Socket {
         namespace: &Arc<Namespace>,
         id: &str,
         data: Bytes,
-        hears_moves: bool,
+        wants_moves: bool,
     ) -> Result<Self, RoomsError> {
         let (id, mailbox): (Arc<str>, _) =
-            (id.into(), Arc::new(Mailbox::new(namespace.exchange.limits().subscriber_queue)));
+            (id.into(), Arc::new(Mailbox::new(namespace.dispatcher.limits().subscriber_queue)));
         let session = namespace.directory.session(&id);
-        let seat = Seat { id: Arc::clone(&id), mailbox: Arc::clone(&mailbox), session, hears_moves };
+        let local = LocalSocket { id: Arc::clone(&id), mailbox: Arc::clone(&mailbox), session, wants_moves };
         // Create the handle first, so that an error or a cancellation disconnects the socket.
         let socket = Self { namespace: Arc::clone(namespace), id, mailbox };
-        namespace.connect(seat, &data).await?;
+        namespace.connect(local, &data).await?;
         Ok(socket)
     }
 
@@ -109,7 +109,7 @@ impl Socket {
         &self.id
     }
 
-    /// Returns the next event, or `None` once the socket is disconnected or the node has stopped. Cancel safe: no event
+    /// Returns the next event, or `Disconnected` once the socket is disconnected or the node has stopped. Cancel safe: no event
     /// is lost.
     pub async fn recv(&mut self) -> Option<SocketEvent> {
         self.next().await
@@ -120,7 +120,7 @@ impl Socket {
     /// # Errors
     /// [`RoomsError::Disconnected`], [`RoomsError::BadName`], [`RoomsError::Presence`].
     pub async fn join(&self, rooms: impl Names) -> Result<(), RoomsError> {
-        Ok(self.namespace.join(&self.id, rooms.names())?.done().await?)
+        Ok(self.namespace.join(&self.id, rooms.names())?.wait().await?)
     }
 
     /// Leaves rooms.
@@ -128,7 +128,7 @@ impl Socket {
     /// # Errors
     /// [`RoomsError::Disconnected`], [`RoomsError::Presence`].
     pub async fn leave(&self, rooms: impl Names) -> Result<(), RoomsError> {
-        Ok(self.namespace.leave(&self.id, rooms.names())?.done().await?)
+        Ok(self.namespace.leave(&self.id, rooms.names())?.wait().await?)
     }
 
     /// Leaves all rooms that the socket has joined.
@@ -149,7 +149,7 @@ impl Socket {
     /// # Errors
     /// [`RoomsError::Disconnected`], [`RoomsError::Presence`].
     pub async fn set_data(&self, data: impl Into<Bytes>) -> Result<(), RoomsError> {
-        Ok(self.namespace.set_data(&self.id, &data.into())?.done().await?)
+        Ok(self.namespace.set_data(&self.id, &data.into())?.wait().await?)
     }
 
     /// Selects all other sockets in the namespace.

@@ -12,14 +12,14 @@ use crate::rpc::RequestError;
 
 /// Variants are encoded by position: append, never reorder.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Order {
+pub(super) enum AdapterCommand {
     Broadcast(BroadcastOptions, Packet),
     /// A broadcast with acknowledgements. They are forwarded to the sender's round, and the response marks their end.
-    Ask {
+    BroadcastWithAck {
         options: BroadcastOptions,
         packet: Packet,
         round: u64,
-        within_ms: Option<u64>,
+        timeout_ms: Option<u64>,
     },
     Join(BroadcastOptions, Vec<Room>),
     Leave(BroadcastOptions, Vec<Room>),
@@ -31,7 +31,7 @@ pub(super) enum Order {
 /// Encodes a value for another server and enforces `max_message_bytes`.
 pub(super) fn encode(value: &impl Serialize, limits: &Limits) -> Result<Vec<u8>, RequestError> {
     let unencodable = |error: CodecError| RequestError::Unencodable { reason: error.to_string() };
-    let value = codec::encode_foreign(value).map_err(unencodable)?;
+    let value = codec::encode_user(value).map_err(unencodable)?;
     let (bytes, limit) = (value.len(), limits.max_message_bytes);
     if bytes > limit { Err(RequestError::TooLarge { bytes, limit }) } else { Ok(value) }
 }
@@ -44,20 +44,20 @@ mod tests {
     fn wire_numbers_are_stable() {
         let all = BroadcastOptions::default;
         let packet = || Packet::disconnect("/");
-        let orders = [
-            (Order::Broadcast(all(), packet()), 0),
-            (Order::Ask { options: all(), packet: packet(), round: 1, within_ms: None }, 1),
-            (Order::Join(all(), vec!["red".into()]), 2),
-            (Order::Leave(all(), vec!["red".into()]), 3),
-            (Order::Disconnect(all()), 4),
-            (Order::Rooms(all()), 5),
-            (Order::Sockets(all()), 6),
+        let cases = [
+            (AdapterCommand::Broadcast(all(), packet()), 0),
+            (AdapterCommand::BroadcastWithAck { options: all(), packet: packet(), round: 1, timeout_ms: None }, 1),
+            (AdapterCommand::Join(all(), vec!["red".into()]), 2),
+            (AdapterCommand::Leave(all(), vec!["red".into()]), 3),
+            (AdapterCommand::Disconnect(all()), 4),
+            (AdapterCommand::Rooms(all()), 5),
+            (AdapterCommand::Sockets(all()), 6),
         ];
-        for (order, number) in orders {
-            let encoded = codec::encode_foreign(&order).expect("the command encodes");
-            assert_eq!(encoded[1..5], u32::to_le_bytes(number), "{order:?}");
-            let decoded: Order = codec::decode_foreign(&encoded).expect("the command decodes");
-            assert_eq!(format!("{decoded:?}"), format!("{order:?}"));
+        for (command, number) in cases {
+            let encoded = codec::encode_user(&command).expect("the command encodes");
+            assert_eq!(encoded[1..5], u32::to_le_bytes(number), "{command:?}");
+            let decoded: AdapterCommand = codec::decode_user(&encoded).expect("the command decodes");
+            assert_eq!(format!("{decoded:?}"), format!("{command:?}"));
         }
     }
 }

@@ -12,14 +12,14 @@ use crate::Emitter;
 
 /// The JSON header of an event with binary data.
 #[derive(Deserialize)]
-struct Framed {
+struct BinaryHeader {
     mark: String,
     lengths: Vec<usize>,
     value: Vec<Value>,
 }
 
 /// A decoded event from an emitter.
-pub(super) struct Event {
+pub(super) struct EmitterEvent {
     pub(super) name: String,
     pub(super) arguments: Arguments,
 }
@@ -28,21 +28,21 @@ pub(super) struct Event {
 pub(super) struct Arguments {
     values: Vec<Value>,
     /// An object with this key is a placeholder for one of the binary parts.
-    mark: String,
+    placeholder_key: String,
     parts: Vec<Bytes>,
 }
 
-impl Event {
+impl EmitterEvent {
     /// Parses an event.
     ///
     /// # Errors
     /// A description of why the payload is not a valid event.
-    pub(super) fn read(payload: &Bytes) -> Result<Self, String> {
-        let not_an_event = |why: &dyn std::fmt::Display| {
-            format!("the packet is not a Socket.IO event (a JSON array that begins with the event name): {why}")
+    pub(super) fn parse(payload: &Bytes) -> Result<Self, String> {
+        let not_an_event = |reason: &dyn std::fmt::Display| {
+            format!("the packet is not a Socket.IO event (a JSON array that begins with the event name): {reason}")
         };
-        let (mut values, mark, parts) = if payload.starts_with(b"\0") {
-            framed(payload.slice(1..)).ok_or_else(|| not_an_event(&"its binary attachments are malformed"))?
+        let (mut values, placeholder_key, parts) = if payload.starts_with(b"\0") {
+            parse_binary(payload.slice(1..)).ok_or_else(|| not_an_event(&"its binary attachments are malformed"))?
         } else {
             let values = serde_json::from_slice(payload).map_err(|error| not_an_event(&error))?;
             (values, String::new(), Vec::new())
@@ -52,14 +52,14 @@ impl Event {
             return Err(not_an_event(&format_args!("the name {name:?} is reserved by Socket.IO")));
         }
         values.remove(0);
-        Ok(Self { name, arguments: Arguments { values, mark, parts } })
+        Ok(Self { name, arguments: Arguments { values, placeholder_key, parts } })
     }
 }
 
-fn framed(mut payload: Bytes) -> Option<(Vec<Value>, String, Vec<Bytes>)> {
+fn parse_binary(mut payload: Bytes) -> Option<(Vec<Value>, String, Vec<Bytes>)> {
     let length = payload.try_get_u32().ok()? as usize;
-    let head = (length <= payload.len()).then(|| payload.split_to(length))?;
-    let Framed { mark, lengths, value } = serde_json::from_slice(&head).ok()?;
+    let header = (length <= payload.len()).then(|| payload.split_to(length))?;
+    let BinaryHeader { mark, lengths, value } = serde_json::from_slice(&header).ok()?;
     let part = |length| (length <= payload.len()).then(|| payload.split_to(length));
     Some((value, mark, lengths.into_iter().map(part).collect::<Option<_>>()?))
 }
@@ -88,7 +88,7 @@ impl Serialize for Argument<'_> {
                 list.end()
             }
             Value::Object(fields) => {
-                let part = fields.get(&all.mark).and_then(Value::as_u64);
+                let part = fields.get(&all.placeholder_key).and_then(Value::as_u64);
                 if let Some(part) = part.and_then(|part| all.parts.get(part as usize)) {
                     return serializer.serialize_bytes(part);
                 }
@@ -108,15 +108,15 @@ mod tests {
     use super::*;
 
     fn read(payload: &[u8]) -> Result<(String, Value), String> {
-        let Event { name, arguments } = Event::read(&Bytes::copy_from_slice(payload))?;
+        let EmitterEvent { name, arguments } = EmitterEvent::parse(&Bytes::copy_from_slice(payload))?;
         // JSON represents bytes as arrays of numbers.
         Ok((name, serde_json::to_value(arguments).unwrap()))
     }
 
     #[test]
     fn binary_parts_replace_their_placeholders() {
-        let head = br#"{"mark":"m","lengths":[2,0],"value":["score",{"deep":[{"m":0}],"m ":1},{"m":1}]}"#;
-        let framed = [&[0], &(head.len() as u32).to_be_bytes()[..], head, &[7, 255]].concat();
+        let header = br#"{"mark":"m","lengths":[2,0],"value":["score",{"deep":[{"m":0}],"m ":1},{"m":1}]}"#;
+        let framed = [&[0], &(header.len() as u32).to_be_bytes()[..], header, &[7, 255]].concat();
         let arguments = json!([{ "deep": [[7, 255]], "m ": 1 }, []]);
         assert_eq!(read(&framed), Ok(("score".to_owned(), arguments)));
         assert_eq!(read(br#"["score",{"m":0}]"#), Ok(("score".to_owned(), json!([{ "m": 0 }]))));

@@ -32,23 +32,23 @@ use socketioxide_core::packet::Packet;
 use tokio::sync::oneshot;
 
 pub use self::acks::Acknowledgements;
-use self::command::{Order, encode};
-use crate::game::rooms::ack_collector::{Round, Rounds};
-use crate::rpc::transport::To;
-use crate::rpc::{Exchange, Replies, RequestError, Requests};
+use self::command::{AdapterCommand, encode};
+use crate::game::rooms::ack_collector::{AckRound, AckRounds};
+use crate::rpc::transport::Recipients;
+use crate::rpc::{Dispatcher, Replies, RequestError, Requests};
 
 /// The extra time, beyond the clients' timeout, that a server has to send its final response.
-const LAST_WORD: Duration = Duration::from_secs(1);
+const FINAL_RESPONSE_MARGIN: Duration = Duration::from_secs(1);
 
 /// The state shared by the adapters of all of a server's namespaces. See [`Node::socketio`](crate::Node::socketio).
 #[derive(Debug, Clone)]
 pub struct SocketIoState {
-    exchange: Arc<Exchange>,
+    dispatcher: Arc<Dispatcher>,
 }
 
 impl SocketIoState {
-    pub(crate) fn new(exchange: &Arc<Exchange>) -> Self {
-        Self { exchange: Arc::clone(exchange) }
+    pub(crate) fn new(dispatcher: &Arc<Dispatcher>) -> Self {
+        Self { dispatcher: Arc::clone(dispatcher) }
     }
 }
 
@@ -69,10 +69,10 @@ impl SocketIoState {
 /// ```
 pub struct HeadcountAdapter<E: SocketEmitter> {
     local: CoreLocalAdapter<E>,
-    exchange: Arc<Exchange>,
+    dispatcher: Arc<Dispatcher>,
     /// The request name under which commands from other servers arrive.
     name: String,
-    rounds: Arc<Rounds>,
+    rounds: Arc<AckRounds>,
     /// Dropping this stops serving the namespace to other servers.
     open: Mutex<Option<oneshot::Sender<Infallible>>>,
 }
@@ -92,24 +92,25 @@ impl From<SocketIoError> for AdapterError {
 
 impl<E: SocketEmitter> HeadcountAdapter<E> {
     /// Sends a command to all other servers of the namespace, without waiting for the network.
-    fn tell(&self, order: &Order) -> Result<(), SocketIoError> {
-        let order = encode(order, self.exchange.limits())?;
-        self.exchange.tell(&To::All, &self.name, &[&order]);
+    fn send_to_others(&self, command: &AdapterCommand) -> Result<(), SocketIoError> {
+        let command = encode(command, self.dispatcher.limits())?;
+        self.dispatcher.send_one_way(&Recipients::All, &self.name, &[&command]);
         Ok(())
     }
 
     /// Queries all other servers of the namespace and appends their lists to `results`. Servers that do not reply are
     /// omitted.
-    async fn collect<T: DeserializeOwned>(
+    async fn query_others<T: DeserializeOwned>(
         &self,
-        order: &Order,
-        known: &mut impl Extend<T>,
+        command: &AdapterCommand,
+        results: &mut impl Extend<T>,
     ) -> Result<(), SocketIoError> {
-        let requests = Requests::new(&self.exchange).timeout(self.local.ack_timeout());
-        let mut replies: Replies<Vec<T>> = requests.ask_each(self.exchange.others(&self.name), &self.name, order)?;
+        let requests = Requests::new(&self.dispatcher).timeout(self.local.ack_timeout());
+        let mut replies: Replies<Vec<T>> =
+            requests.ask_each(self.dispatcher.other_nodes(&self.name), &self.name, command)?;
         while let Some((server, reply)) = replies.recv().await {
             match reply {
-                Ok(list) => known.extend(list),
+                Ok(list) => results.extend(list),
                 Err(error) => {
                     tracing::warn!(peer = %server, namespace = %self.local.path(), "a server was omitted from a \
                         query's results: {error}");
@@ -120,19 +121,22 @@ impl<E: SocketEmitter> HeadcountAdapter<E> {
     }
 
     /// Sends a packet to the clients of all other servers and returns the round that collects their acknowledgements.
-    fn ask_clients(
+    fn broadcast_remote_with_ack(
         &self,
         packet: Packet,
         options: BroadcastOptions,
         timeout: Option<Duration>,
-    ) -> Result<Round, RequestError> {
-        let within_ms = timeout.map(|timeout| timeout.as_millis() as u64);
+    ) -> Result<AckRound, RequestError> {
+        let timeout_ms = timeout.map(|timeout| timeout.as_millis() as u64);
         // Each server applies the timeout to its own clients and then reports those that did not acknowledge.
-        let within = timeout.unwrap_or_else(|| self.local.ack_timeout()).saturating_add(LAST_WORD);
-        self.rounds.begin(|round| {
-            let order = encode(&Order::Ask { options, packet, round, within_ms }, self.exchange.limits())?;
-            let servers = self.exchange.others(&self.name);
-            Requests::new(&self.exchange).timeout(within).ask_each_bytes(servers, &self.name, order)
+        let total_timeout = timeout.unwrap_or_else(|| self.local.ack_timeout()).saturating_add(FINAL_RESPONSE_MARGIN);
+        self.rounds.start(|round| {
+            let command = encode(
+                &AdapterCommand::BroadcastWithAck { options, packet, round, timeout_ms },
+                self.dispatcher.limits(),
+            )?;
+            let servers = self.dispatcher.other_nodes(&self.name);
+            Requests::new(&self.dispatcher).timeout(total_timeout).ask_each_bytes(servers, &self.name, command)
         })
     }
 }
@@ -145,7 +149,7 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
 
     fn new(state: &SocketIoState, local: CoreLocalAdapter<E>) -> Self {
         let name = format!("socketio:{}", local.path());
-        Self { local, exchange: Arc::clone(&state.exchange), name, rounds: Arc::default(), open: Mutex::default() }
+        Self { local, dispatcher: Arc::clone(&state.dispatcher), name, rounds: Arc::default(), open: Mutex::default() }
     }
 
     /// Local clients are served immediately. Other servers reach them once they have learned of the namespace.
@@ -170,17 +174,17 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
     }
 
     async fn server_count(&self) -> Result<u16, SocketIoError> {
-        Ok(u16::try_from(self.exchange.others(&self.name).len() + 1).unwrap_or(u16::MAX))
+        Ok(u16::try_from(self.dispatcher.other_nodes(&self.name).len() + 1).unwrap_or(u16::MAX))
     }
 
     async fn broadcast(&self, packet: Packet, options: BroadcastOptions) -> Result<(), BroadcastError> {
-        let told = if options.is_local(self.local.server_id()) {
+        let sent = if options.is_local(self.local.server_id()) {
             Ok(())
         } else {
-            self.tell(&Order::Broadcast(options.clone(), packet.clone()))
+            self.send_to_others(&AdapterCommand::Broadcast(options.clone(), packet.clone()))
         };
         self.local.broadcast(packet, options)?;
-        Ok(told.map_err(AdapterError::from)?)
+        Ok(sent.map_err(AdapterError::from)?)
     }
 
     async fn broadcast_with_ack(
@@ -189,28 +193,28 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
         options: BroadcastOptions,
         timeout: Option<Duration>,
     ) -> Result<Self::AckStream, SocketIoError> {
-        let elsewhere = if options.is_local(self.local.server_id()) {
+        let remote = if options.is_local(self.local.server_id()) {
             None
         } else {
-            Some(self.ask_clients(packet.clone(), options.clone(), timeout)?)
+            Some(self.broadcast_remote_with_ack(packet.clone(), options.clone(), timeout)?)
         };
-        let (here, awaited_here) = self.local.broadcast_with_ack(packet, options, timeout);
-        Ok(Acknowledgements { here: Box::pin(here), awaited_here, elsewhere })
+        let (local, pending_local) = self.local.broadcast_with_ack(packet, options, timeout);
+        Ok(Acknowledgements { local: Box::pin(local), pending_local, remote })
     }
 
     async fn add_sockets(&self, options: BroadcastOptions, rooms: impl RoomParam) -> Result<(), SocketIoError> {
         let rooms: Vec<Room> = rooms.into_room_iter().collect();
         if !options.is_local(self.local.server_id()) {
-            self.tell(&Order::Join(options.clone(), rooms.clone()))?;
+            self.send_to_others(&AdapterCommand::Join(options.clone(), rooms.clone()))?;
         }
-        self.join_here(options, rooms);
+        self.join_local(options, rooms);
         Ok(())
     }
 
     async fn del_sockets(&self, options: BroadcastOptions, rooms: impl RoomParam) -> Result<(), SocketIoError> {
         let rooms: Vec<Room> = rooms.into_room_iter().collect();
         if !options.is_local(self.local.server_id()) {
-            self.tell(&Order::Leave(options.clone(), rooms.clone()))?;
+            self.send_to_others(&AdapterCommand::Leave(options.clone(), rooms.clone()))?;
         }
         self.local.del_sockets(options, rooms);
         Ok(())
@@ -218,7 +222,7 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
 
     async fn disconnect_socket(&self, options: BroadcastOptions) -> Result<(), BroadcastError> {
         if !options.is_local(self.local.server_id()) {
-            self.tell(&Order::Disconnect(options.clone())).map_err(AdapterError::from)?;
+            self.send_to_others(&AdapterCommand::Disconnect(options.clone())).map_err(AdapterError::from)?;
         }
         Ok(self.local.disconnect_socket(options)?)
     }
@@ -226,7 +230,7 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
     async fn rooms(&self, options: BroadcastOptions) -> Result<Vec<Room>, SocketIoError> {
         let mut rooms: BTreeSet<Room> = self.local.rooms(options.clone()).into_iter().collect();
         if !options.is_local(self.local.server_id()) {
-            self.collect(&Order::Rooms(options), &mut rooms).await?;
+            self.query_others(&AdapterCommand::Rooms(options), &mut rooms).await?;
         }
         Ok(rooms.into_iter().collect())
     }
@@ -234,7 +238,7 @@ impl<E: SocketEmitter> CoreAdapter<E> for HeadcountAdapter<E> {
     async fn fetch_sockets(&self, options: BroadcastOptions) -> Result<Vec<RemoteSocketData>, SocketIoError> {
         let mut sockets = self.local.fetch_sockets(options.clone());
         if !options.is_local(self.local.server_id()) {
-            self.collect(&Order::Sockets(options), &mut sockets).await?;
+            self.query_others(&AdapterCommand::Sockets(options), &mut sockets).await?;
         }
         Ok(sockets)
     }

@@ -22,16 +22,16 @@ use headcount_presence::{Error, Limits, Presence};
 
 pub use self::report::{ImportRefusal, ImportRefusedKeys, ImportReport};
 
-use self::report::Outcome;
-use self::source::{Found, Source};
-use self::target::Target;
+use self::report::KeyOutcome;
+use self::source::{ImportSource, SourceKey};
+use self::target::ImportTarget;
 use super::options::RedisBuilder;
 
 /// The number of keys that are copied concurrently.
-const AT_ONCE: usize = 32;
+const MAX_CONCURRENT_KEYS: usize = 32;
 
 /// The minimum command timeout, because a large key is read in one command. The [`RedisBuilder`] can set a longer one.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
+const MIN_COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Copies the strings, sets, hashes and lists in Redis, with their TTLs, into a presence.
 ///
@@ -70,7 +70,7 @@ pub struct ImportError {
 
 impl From<RedisBuilder> for Import {
     fn from(redis: RedisBuilder) -> Self {
-        let timeout = redis.timeouts.command.max(COMMAND_TIMEOUT);
+        let timeout = redis.timeouts.command.max(MIN_COMMAND_TIMEOUT);
         Self {
             redis: redis.command_timeout(timeout),
             pattern: None,
@@ -128,11 +128,11 @@ impl Import {
         into: &impl Presence,
         progress: impl FnMut(&ImportReport),
     ) -> Result<ImportReport, ImportError> {
-        let target = Target { presence: into, limits: &self.limits, replace: self.replace };
-        self.each(progress, async |key, found| match found {
-            Found::Entry(entry) => target.take(key, entry).await,
-            Found::Gone => Ok(Outcome::Gone),
-            Found::Refused(refusal) => Ok(Outcome::Refused(refusal)),
+        let target = ImportTarget { presence: into, limits: &self.limits, replace: self.replace };
+        self.for_each_key(progress, async |key, found| match found {
+            SourceKey::Data(data) => target.copy(key, data).await,
+            SourceKey::Gone => Ok(KeyOutcome::Gone),
+            SourceKey::Refused(refusal) => Ok(KeyOutcome::Refused(refusal)),
         })
         .await
     }
@@ -142,54 +142,54 @@ impl Import {
     /// # Errors
     /// [`ImportError`].
     pub async fn dry_run(&self, progress: impl FnMut(&ImportReport)) -> Result<ImportReport, ImportError> {
-        self.each(progress, async |_, found| {
+        self.for_each_key(progress, async |_, found| {
             Ok(match found {
-                Found::Entry(entry) => Outcome::Copied(entry.content.kind()),
-                Found::Gone => Outcome::Gone,
-                Found::Refused(refusal) => Outcome::Refused(refusal),
+                SourceKey::Data(data) => KeyOutcome::Copied(data.content.key_type()),
+                SourceKey::Gone => KeyOutcome::Gone,
+                SourceKey::Refused(refusal) => KeyOutcome::Refused(refusal),
             })
         })
         .await
     }
 
-    async fn each(
+    async fn for_each_key(
         &self,
         mut progress: impl FnMut(&ImportReport),
-        take: impl AsyncFn(&[u8], Found) -> Result<Outcome, Error>,
+        process: impl AsyncFn(&[u8], SourceKey) -> Result<KeyOutcome, Error>,
     ) -> Result<ImportReport, ImportError> {
         let mut report = ImportReport::default();
-        match self.each_page(&mut report, &mut progress, take).await {
+        match self.scan_keys(&mut report, &mut progress, process).await {
             Ok(()) => Ok(report),
             Err(cause) => Err(ImportError { cause, report }),
         }
     }
 
-    async fn each_page(
+    async fn scan_keys(
         &self,
         report: &mut ImportReport,
         progress: &mut impl FnMut(&ImportReport),
-        take: impl AsyncFn(&[u8], Found) -> Result<Outcome, Error>,
+        process: impl AsyncFn(&[u8], SourceKey) -> Result<KeyOutcome, Error>,
     ) -> Result<(), Error> {
-        let mut source = Source::connect(&self.redis, self.pattern.as_deref(), &self.limits).await?;
-        source.takes_sorted_sets = self.sorted_sets;
+        let mut source = ImportSource::connect(&self.redis, self.pattern.as_deref(), &self.limits).await?;
+        source.imports_sorted_sets = self.sorted_sets;
         report.total = source.total().await?;
         progress(report);
         let mut cursor = Bytes::from_static(b"0");
         loop {
-            let (next, keys) = source.page(&cursor).await?;
+            let (next, keys) = source.scan(&cursor).await?;
             // `SCAN` may return a key twice, and two concurrent copies of a list would both append it.
             let keys: BTreeSet<Bytes> = keys.into_iter().collect();
             let copies = keys.into_iter().map(|key| async {
                 let outcome = match source.read(&key).await? {
-                    None => Outcome::Skipped,
-                    Some(found) => take(&key, found).await?,
+                    None => KeyOutcome::Skipped,
+                    Some(found) => process(&key, found).await?,
                 };
                 Ok::<_, Error>((key, outcome))
             });
-            let mut copies = stream::iter(copies).buffer_unordered(AT_ONCE);
+            let mut copies = stream::iter(copies).buffer_unordered(MAX_CONCURRENT_KEYS);
             while let Some(copied) = copies.next().await {
                 let (key, outcome) = copied?;
-                report.note(key, outcome);
+                report.record(key, outcome);
             }
             progress(report);
             if next == "0" {

@@ -6,13 +6,13 @@ use bytes::Bytes;
 use headcount_presence::Type;
 
 /// The maximum number of example keys for each reason.
-const EXAMPLES: usize = 10;
+const MAX_EXAMPLES: usize = 10;
 
 /// The results of an import so far.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ImportReport {
-    /// The number of keys in Redis at the start. `None` with a pattern or key prefix, for which Redis has no count.
+    /// The number of keys in Redis at the start. `Disconnected` with a pattern or key prefix, for which Redis has no count.
     pub total: Option<u64>,
     /// Keys that were copied, by type.
     pub copied: BTreeMap<Type, u64>,
@@ -75,16 +75,16 @@ impl ImportReport {
         self.copied() + self.present + self.gone + self.skipped + self.refused()
     }
 
-    pub(super) fn note(&mut self, key: Bytes, outcome: Outcome) {
+    pub(super) fn record(&mut self, key: Bytes, outcome: KeyOutcome) {
         match outcome {
-            Outcome::Copied(kind) => *self.copied.entry(kind).or_default() += 1,
-            Outcome::Present => self.present += 1,
-            Outcome::Gone => self.gone += 1,
-            Outcome::Skipped => self.skipped += 1,
-            Outcome::Refused(refusal) => {
+            KeyOutcome::Copied(kind) => *self.copied.entry(kind).or_default() += 1,
+            KeyOutcome::Present => self.present += 1,
+            KeyOutcome::Gone => self.gone += 1,
+            KeyOutcome::Skipped => self.skipped += 1,
+            KeyOutcome::Refused(refusal) => {
                 let refused = self.refused.entry(refusal).or_default();
                 refused.count += 1;
-                if refused.examples.len() < EXAMPLES {
+                if refused.examples.len() < MAX_EXAMPLES {
                     refused.examples.push(key);
                 }
             }
@@ -94,7 +94,7 @@ impl ImportReport {
 
 /// The result for one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum KeyOutcome {
     Copied(Type),
     Present,
     Gone,

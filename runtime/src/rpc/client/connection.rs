@@ -1,8 +1,8 @@
 //! Client connection: a bidirectional message stream that uses the same framing as links. Both ends use this type.
 //!
 //! Each message is a frame of the stream class. An idle end sends heartbeats, and the connection fails if nothing
-//! arrives for [`SILENCE`]. Partial reads and writes are buffered here, so [`Conversation::hear`] is cancel safe.
-//! Invariant (backpressure): reading pauses while [`Conversation::max_unsent`] bytes are waiting to be sent.
+//! arrives for [`IDLE_TIMEOUT`]. Partial reads and writes are buffered here, so [`ClientConnection::recv`] is cancel safe.
+//! Invariant (backpressure): reading pauses while [`ClientConnection::max_unsent`] bytes are waiting to be sent.
 
 use std::io;
 use std::pin::Pin;
@@ -16,13 +16,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 use tokio::time::{Instant, Sleep, sleep};
 
 /// The heartbeat interval of an idle connection.
-const HEARTBEAT: Duration = Duration::from_secs(2);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long the other end may be unresponsive before the connection fails.
-const SILENCE: Duration = Duration::from_secs(10);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// One end of a connection.
-pub(crate) struct Conversation {
+pub(crate) struct ClientConnection {
     reader: ReadHalf<Box<dyn Stream>>,
     writer: WriteHalf<Box<dyn Stream>>,
     decoder: FrameDecoder,
@@ -33,36 +33,36 @@ pub(crate) struct Conversation {
     max_unsent: usize,
     /// The total number of bytes written.
     sent: u64,
-    silence: Pin<Box<Sleep>>,
+    idle_timer: Pin<Box<Sleep>>,
     heartbeat: Pin<Box<Sleep>>,
 }
 
 /// The offset of a message's end in the outgoing byte stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Mark(u64);
+pub(crate) struct StreamOffset(u64);
 
 /// The reason why a connection ended.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum End {
+pub(crate) enum CloseReason {
     #[error("the other side closed the connection")]
     Closed,
     #[error("the other side disconnected gracefully")]
-    Goodbye,
+    Leave,
     #[error("the connection failed: {0}")]
     Broken(#[from] io::Error),
-    #[error("the other side sent or read nothing for {SILENCE:?}")]
-    Silent,
+    #[error("the other side sent or read nothing for {IDLE_TIMEOUT:?}")]
+    TimedOut,
     #[error("{0}")]
-    Garbage(String),
+    Protocol(String),
 }
 
-impl From<FrameError> for End {
+impl From<FrameError> for CloseReason {
     fn from(error: FrameError) -> Self {
-        Self::Garbage(error.to_string())
+        Self::Protocol(error.to_string())
     }
 }
 
-impl Conversation {
+impl ClientConnection {
     pub(crate) fn new(stream: Box<dyn Stream>, max_frame_bytes: usize, max_unsent: usize) -> Self {
         let (reader, writer) = tokio::io::split(stream);
         Self {
@@ -73,20 +73,20 @@ impl Conversation {
             is_unflushed: false,
             max_unsent,
             sent: 0,
-            silence: Box::pin(sleep(SILENCE)),
-            heartbeat: Box::pin(sleep(HEARTBEAT)),
+            idle_timer: Box::pin(sleep(IDLE_TIMEOUT)),
+            heartbeat: Box::pin(sleep(HEARTBEAT_INTERVAL)),
         }
     }
 
     /// Queues a message, given in parts. It is written while `recv` is being polled.
-    pub(crate) fn say(&mut self, parts: &[&[u8]]) -> Mark {
-        self.put(Class::Stream, parts);
-        Mark(self.sent + self.unsent.len() as u64)
+    pub(crate) fn send(&mut self, parts: &[&[u8]]) -> StreamOffset {
+        self.queue_frame(Class::Stream, parts);
+        StreamOffset(self.sent + self.unsent.len() as u64)
     }
 
     /// Whether all bytes up to `offset` have been written. Until then, the other end cannot have received the message.
-    pub(crate) fn has_sent(&self, mark: Mark) -> bool {
-        self.sent >= mark.0
+    pub(crate) fn has_sent(&self, offset: StreamOffset) -> bool {
+        self.sent >= offset.0
     }
 
     /// The number of queued bytes that have not been written.
@@ -95,29 +95,31 @@ impl Conversation {
     }
 
     /// Announces a graceful close. This end still answers requests in flight, and the other should send no more.
-    pub(crate) fn say_goodbye(&mut self) {
-        self.put(Class::Control, &[&ControlFrame::Goodbye.payload()]);
+    pub(crate) fn send_leave(&mut self) {
+        self.queue_frame(Class::Control, &[&ControlFrame::Leave.payload()]);
     }
 
     /// Returns the next message, or `None` if the other end announced a graceful close. Writes queued messages while it
     /// waits. Cancel safe.
-    pub(crate) async fn hear(&mut self) -> Result<Option<Bytes>, End> {
+    pub(crate) async fn recv(&mut self) -> Result<Option<Bytes>, CloseReason> {
         loop {
-            let reads = self.unsent.len() < self.max_unsent;
-            if reads && let Some((class, payload)) = self.decoder.next_frame()? {
+            let can_read = self.unsent.len() < self.max_unsent;
+            if can_read && let Some((class, payload)) = self.decoder.next_frame()? {
                 match class {
                     Class::Stream => return Ok(Some(payload)),
                     Class::Control => match ControlFrame::parse(&payload)? {
                         ControlFrame::Heartbeat => continue,
-                        ControlFrame::Goodbye => return Ok(None),
-                        ControlFrame::GoodbyeConfirmed
+                        ControlFrame::Leave => return Ok(None),
+                        ControlFrame::LeaveAck
                         | ControlFrame::Ping(_)
                         | ControlFrame::Pong { .. }
                         | ControlFrame::Gossip(_) => {}
                     },
                     Class::Bulk => {}
                 }
-                return Err(End::Garbage("the other side sent a frame that is only valid between nodes".into()));
+                return Err(CloseReason::Protocol(
+                    "the other side sent a frame that is only valid between nodes".into(),
+                ));
             }
             tokio::select! {
                 biased;
@@ -126,29 +128,29 @@ impl Conversation {
                     self.unsent.advance(bytes);
                     self.sent += bytes as u64;
                     self.is_unflushed = bytes > 0;
-                    self.heartbeat.as_mut().reset(Instant::now() + HEARTBEAT);
-                    if !reads {
-                        self.silence.as_mut().reset(Instant::now() + SILENCE);
+                    self.heartbeat.as_mut().reset(Instant::now() + HEARTBEAT_INTERVAL);
+                    if !can_read {
+                        self.idle_timer.as_mut().reset(Instant::now() + IDLE_TIMEOUT);
                     }
                 }
-                read = self.reader.read_buf(self.decoder.read_buffer()), if reads => {
+                read = self.reader.read_buf(self.decoder.read_buffer()), if can_read => {
                     if read? == 0 {
-                        return Err(End::Closed);
+                        return Err(CloseReason::Closed);
                     }
-                    self.silence.as_mut().reset(Instant::now() + SILENCE);
+                    self.idle_timer.as_mut().reset(Instant::now() + IDLE_TIMEOUT);
                 }
-                () = &mut self.silence => return Err(End::Silent),
+                () = &mut self.idle_timer => return Err(CloseReason::TimedOut),
                 () = &mut self.heartbeat => {
                     if self.unsent.is_empty() {
-                        self.put(Class::Control, &[&ControlFrame::Heartbeat.payload()]);
+                        self.queue_frame(Class::Control, &[&ControlFrame::Heartbeat.payload()]);
                     }
-                    self.heartbeat.as_mut().reset(Instant::now() + HEARTBEAT);
+                    self.heartbeat.as_mut().reset(Instant::now() + HEARTBEAT_INTERVAL);
                 }
             }
         }
     }
 
-    fn put(&mut self, class: Class, parts: &[&[u8]]) {
+    fn queue_frame(&mut self, class: Class, parts: &[&[u8]]) {
         self.unsent.extend(header(class, parts.iter().map(|part| part.len()).sum()));
         for part in parts {
             self.unsent.extend_from_slice(part);
@@ -175,9 +177,9 @@ mod tests {
     use super::*;
 
     /// Both ends of a connection that buffers `bytes` bytes.
-    fn ends(bytes: usize, max_unsent: usize) -> [Conversation; 2] {
+    fn connected_pair(bytes: usize, max_unsent: usize) -> [ClientConnection; 2] {
         let (one, other) = duplex(bytes);
-        [one, other].map(|stream| Conversation::new(Box::new(stream), 10_000, max_unsent))
+        [one, other].map(|stream| ClientConnection::new(Box::new(stream), 10_000, max_unsent))
     }
 
     proptest! {
@@ -188,19 +190,19 @@ mod tests {
         ) {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
             runtime.block_on(async {
-                let [mut speaker, mut hearer] = ends(bytes, usize::MAX);
-                let marks: Vec<Mark> = messages.iter().map(|message| {
+                let [mut sender, mut receiver] = connected_pair(bytes, usize::MAX);
+                let offsets: Vec<StreamOffset> = messages.iter().map(|message| {
                     let (head, tail) = message.split_at(message.len() / 2);
-                    speaker.say(&[head, tail])
+                    sender.send(&[head, tail])
                 }).collect();
-                for (message, mark) in messages.iter().zip(marks) {
-                    let heard = tokio::select! {
+                for (message, offset) in messages.iter().zip(offsets) {
+                    let received = tokio::select! {
                         biased;
-                        heard = hearer.hear() => heard.unwrap().unwrap(),
-                        end = speaker.hear() => panic!("the sender should receive nothing: {end:?}"),
+                        received = receiver.recv() => received.unwrap().unwrap(),
+                        end = sender.recv() => panic!("the sender should receive nothing: {end:?}"),
                     };
-                    assert_eq!(heard, message);
-                    assert!(speaker.has_sent(mark), "a received message counts as sent");
+                    assert_eq!(received, message);
+                    assert!(sender.has_sent(offset), "a received message counts as sent");
                 }
             });
         }
@@ -208,23 +210,23 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn idle_connections_stay_open_and_unresponsive_ones_time_out() {
-        let [mut one, mut other] = ends(100, usize::MAX);
+        let [mut one, mut other] = connected_pair(100, usize::MAX);
         tokio::select! {
-            end = one.hear() => panic!("{end:?}"),
-            end = other.hear() => panic!("{end:?}"),
-            () = sleep(SILENCE * 10) => {}
+            end = one.recv() => panic!("{end:?}"),
+            end = other.recv() => panic!("{end:?}"),
+            () = sleep(IDLE_TIMEOUT * 10) => {}
         }
-        assert!(matches!(one.hear().await, Err(End::Silent)), "the other end is no longer polled");
+        assert!(matches!(one.recv().await, Err(CloseReason::TimedOut)), "the other end is no longer polled");
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_peer_that_never_reads_gets_backpressure_and_times_out() {
-        let [mut node, mut client] = ends(100, 1_000);
-        client.say(&[b"one more"]);
-        node.say(&[&[0; 2_000]]);
+        let [mut node, mut client] = connected_pair(100, 1_000);
+        client.send(&[b"one more"]);
+        node.send(&[&[0; 2_000]]);
         // The client writes but never reads.
         client.writer.write_all(&client.unsent.split()).await.unwrap();
-        assert!(matches!(node.hear().await, Err(End::Silent)));
+        assert!(matches!(node.recv().await, Err(CloseReason::TimedOut)));
         assert!(node.unsent() > 1_000);
     }
 
@@ -237,9 +239,9 @@ mod tests {
             &[2, 0, 0, 0, 3, 9],
             &[2, 0, 0, 0, 1, 3],
         ] {
-            let [mut node, mut client] = ends(100, 1_000);
+            let [mut node, mut client] = connected_pair(100, 1_000);
             client.writer.write_all(garbage).await.unwrap();
-            assert!(matches!(node.hear().await, Err(End::Garbage(_))), "{garbage:?}");
+            assert!(matches!(node.recv().await, Err(CloseReason::Protocol(_))), "{garbage:?}");
         }
     }
 }

@@ -8,40 +8,40 @@ use serde::{Deserialize, Serialize};
 
 /// The header of a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Question {
+pub(crate) struct ClientRequestHeader {
     /// The client's request number.
     pub(crate) number: u64,
     /// The timeout, in milliseconds.
-    pub(crate) within_ms: u64,
+    pub(crate) timeout_ms: u64,
     /// The name of the operation.
     pub(crate) name: String,
 }
 
 /// The header of a reply.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Answer {
+pub(crate) struct ClientReplyHeader {
     /// The number of the request.
     pub(crate) number: u64,
-    pub(crate) outcome: Outcome,
+    pub(crate) outcome: ClientOutcome,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Outcome {
+pub(crate) enum ClientOutcome {
     /// The value follows.
     Value,
-    Failed(Failure),
+    Failed(ClientFailure),
 }
 
 /// The reason why a request failed, with a message for the client's user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Failure {
+pub(crate) enum ClientFailure {
     /// Nothing was executed.
     Refused { reason: String },
     /// The request may have been executed in part or in full.
     Unconfirmed { reason: String },
 }
 
-impl Failure {
+impl ClientFailure {
     /// Creates a failure for a request of which nothing was executed.
     #[allow(clippy::needless_pass_by_value)] // so that it can be passed to `map_err`
     pub(crate) fn refused(reason: impl ToString) -> Self {
@@ -50,26 +50,26 @@ impl Failure {
 }
 
 /// The result of a request.
-pub(crate) type Reply = Result<Bytes, Failure>;
+pub(crate) type ClientReply = Result<Bytes, ClientFailure>;
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rpc::envelope::{open, seal};
+    use crate::rpc::envelope::{decode, encode};
 
     #[test]
     fn wire_numbers_are_stable() {
-        let failed = |failure| Outcome::Failed(failure);
-        let outcomes: [(Outcome, &[u8]); 3] = [
-            (Outcome::Value, &[7, 0]),
-            (failed(Failure::refused("")), &[7, 1, 0, 0]),
-            (failed(Failure::Unconfirmed { reason: String::new() }), &[7, 1, 1, 0]),
+        let failed = |failure| ClientOutcome::Failed(failure);
+        let outcomes: [(ClientOutcome, &[u8]); 3] = [
+            (ClientOutcome::Value, &[7, 0]),
+            (failed(ClientFailure::refused("")), &[7, 1, 0, 0]),
+            (failed(ClientFailure::Unconfirmed { reason: String::new() }), &[7, 1, 1, 0]),
         ];
         for (outcome, bytes) in outcomes {
-            let answer = Answer { number: 7, outcome };
-            assert_eq!(seal(&answer), bytes, "{answer:?}");
-            assert_eq!(open(&Bytes::from([bytes, b"value"].concat())), Ok((answer, Bytes::from("value"))));
+            let header = ClientReplyHeader { number: 7, outcome };
+            assert_eq!(encode(&header), bytes, "{header:?}");
+            assert_eq!(decode(&Bytes::from([bytes, b"value"].concat())), Ok((header, Bytes::from("value"))));
         }
-        assert_eq!(seal(&Question { number: 7, within_ms: 250, name: "a".into() }), [7, 250, 1, b'a']);
+        assert_eq!(encode(&ClientRequestHeader { number: 7, timeout_ms: 250, name: "a".into() }), [7, 250, 1, b'a']);
     }
 }

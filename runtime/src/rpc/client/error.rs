@@ -8,13 +8,13 @@ use std::time::Duration;
 #[non_exhaustive]
 pub enum ClientError {
     /// No node accepted the connection.
-    #[error("no node accepted the connection; tried: {}{}", tried.len(), lines(tried))]
+    #[error("no node accepted the connection; tried: {}{}", tried.len(), format_failures(tried))]
     NoNode {
         /// Each address that was tried, with its error message.
         tried: Vec<(String, String)>,
     },
     /// The request timed out before it was sent, because no node was connected or the node was overloaded.
-    #[error("the request was not sent within {within:?}{}", lines(tried))]
+    #[error("the request was not sent within {within:?}{}", format_failures(tried))]
     NotSent {
         /// The timeout.
         within: Duration,
@@ -111,6 +111,6 @@ impl ClientError {
 }
 
 /// Formats the failures with one address on each line.
-fn lines(tried: &[(String, String)]) -> String {
+fn format_failures(tried: &[(String, String)]) -> String {
     tried.iter().flat_map(|(node, reason)| ["\n  ", node, ": ", reason]).collect()
 }

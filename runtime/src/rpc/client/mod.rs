@@ -16,7 +16,7 @@ pub(crate) mod connection;
 pub(crate) mod envelope;
 mod error;
 
-pub(crate) use self::caller::{Caller, Then};
+pub(crate) use self::caller::{FailoverPolicy, RpcClient};
 pub use self::error::ClientError;
 
 /// The maximum number of pending requests for each client.

@@ -19,11 +19,11 @@ use tokio::time::timeout;
 use crate::Node;
 use crate::game::rooms::Relay;
 use crate::rpc::client::MAX_OPEN_REQUESTS;
-use crate::rpc::client::connection::{Conversation, End};
-use crate::rpc::client::envelope::{Answer, Failure, Outcome, Question, Reply};
-use crate::rpc::envelope::{open, seal};
-use crate::server::admin::console::Session;
-use crate::server::admin::console::remote::{CONSOLE, MESSAGES};
+use crate::rpc::client::connection::{ClientConnection, CloseReason};
+use crate::rpc::client::envelope::{ClientFailure, ClientOutcome, ClientReply, ClientReplyHeader, ClientRequestHeader};
+use crate::rpc::envelope::{decode, encode};
+use crate::server::admin::console::AdminSession;
+use crate::server::admin::console::remote::{CONSOLE_REQUEST, MESSAGES_REQUEST};
 
 /// The size of unsent replies at which the node stops reading from a client.
 const MAX_UNSENT_BYTES: usize = 1 << 20;
@@ -31,97 +31,97 @@ const MAX_UNSENT_BYTES: usize = 1 << 20;
 const NOT_SUBSCRIBED: &str = "this console has no subscription on the node";
 
 /// How long clients have to fail over to another node when this one leaves.
-const PARTING: Duration = Duration::from_secs(1);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A node's clients. Dropping this disconnects them.
 #[derive(Debug)]
-pub(crate) struct ServedClients {
+pub(crate) struct AdminService {
     task: JoinSet<()>,
     /// Dropped when the node leaves.
-    staying: watch::Sender<()>,
+    running: watch::Sender<()>,
 }
 
-impl ServedClients {
+impl AdminService {
     /// Serves these clients on the current thread.
-    pub(crate) fn serve(clients: mpsc::UnboundedReceiver<Client>, node: Node) -> Self {
-        let staying = watch::Sender::new(());
+    pub(crate) fn start(clients: mpsc::UnboundedReceiver<Client>, node: Node) -> Self {
+        let running = watch::Sender::new(());
         let mut task = JoinSet::new();
-        task.spawn_local(serve(clients, node, staying.subscribe()));
-        Self { task, staying }
+        task.spawn_local(serve(clients, node, running.subscribe()));
+        Self { task, running }
     }
 
     /// Stops accepting clients, and waits until the connected ones have received their replies and failed over.
-    pub(crate) async fn part(mut self) {
-        drop(self.staying);
-        let _ = timeout(PARTING, self.task.join_next()).await;
+    pub(crate) async fn shutdown(mut self) {
+        drop(self.running);
+        let _ = timeout(LEAVE_TIMEOUT, self.task.join_next()).await;
     }
 }
 
-async fn serve(mut clients: mpsc::UnboundedReceiver<Client>, node: Node, mut staying: watch::Receiver<()>) {
-    let mut serving = JoinSet::new();
+async fn serve(mut clients: mpsc::UnboundedReceiver<Client>, node: Node, mut running: watch::Receiver<()>) {
+    let mut tasks = JoinSet::new();
     loop {
         tokio::select! {
             biased;
-            Some(_) = serving.join_next() => {}
-            Some(client) = clients.recv() => drop(serving.spawn_local(attend(client, node.clone(), staying.clone()))),
+            Some(_) = tasks.join_next() => {}
+            Some(client) = clients.recv() => drop(tasks.spawn_local(serve_client(client, node.clone(), running.clone()))),
             // Checked last, because a client that was already accepted expects a response.
-            _ = staying.changed() => break,
+            _ = running.changed() => break,
         }
     }
     drop(clients);
-    while serving.join_next().await.is_some() {}
+    while tasks.join_next().await.is_some() {}
 }
 
-async fn attend(client: Client, node: Node, staying: watch::Receiver<()>) {
-    let Client { stream, addr, max_frame_bytes, place, .. } = client;
-    let mut conversation = Conversation::new(stream, max_frame_bytes, MAX_UNSENT_BYTES);
-    match converse(&mut conversation, max_frame_bytes, &node, staying).await {
-        End::Garbage(reason) => {
-            place.count_garbage();
+async fn serve_client(client: Client, node: Node, running: watch::Receiver<()>) {
+    let Client { stream, addr, max_frame_bytes, slot, .. } = client;
+    let mut connection = ClientConnection::new(stream, max_frame_bytes, MAX_UNSENT_BYTES);
+    match serve_requests(&mut connection, max_frame_bytes, &node, running).await {
+        CloseReason::Protocol(reason) => {
+            slot.count_garbage();
             tracing::warn!(%addr, "this node is closing the connection to a client at {addr}: {reason}");
         }
         end => tracing::debug!(%addr, "the connection to a client at {addr} ended: {end}"),
     }
 }
 
-async fn converse(
-    conversation: &mut Conversation,
+async fn serve_requests(
+    connection: &mut ClientConnection,
     max_frame_bytes: usize,
     node: &Node,
-    mut staying: watch::Receiver<()>,
-) -> End {
-    let console = Arc::new(Session::new(node.clone()));
+    mut running: watch::Receiver<()>,
+) -> CloseReason {
+    let console = Arc::new(AdminSession::new(node.clone()));
     let relay = Relay::new(node.me().node, node.presence(), &node.exchange);
-    let mut answers = FuturesUnordered::new();
+    let mut pending = FuturesUnordered::new();
     let mut is_leaving = false;
     loop {
         let message = tokio::select! {
             biased;
-            Some((number, reply)) = answers.next() => {
-                say(conversation, max_frame_bytes, number, reply);
+            Some((number, reply)) = pending.next() => {
+                send_reply(connection, max_frame_bytes, number, reply);
                 continue;
             }
-            _ = staying.changed(), if !is_leaving => {
+            _ = running.changed(), if !is_leaving => {
                 is_leaving = true;
-                conversation.say_goodbye();
+                connection.send_leave();
                 continue;
             }
-            heard = conversation.hear() => match heard {
+            received = connection.recv() => match received {
                 Ok(Some(message)) => message,
-                Ok(None) => return End::Goodbye,
+                Ok(None) => return CloseReason::Leave,
                 Err(end) => return end,
             },
         };
-        let (Question { number, within_ms, name }, value) = match open(&message) {
-            Ok(question) => question,
-            Err(error) => return End::Garbage(format!("it sent an invalid request: {error}")),
+        let (ClientRequestHeader { number, timeout_ms, name }, value) = match decode(&message) {
+            Ok(request) => request,
+            Err(error) => return CloseReason::Protocol(format!("it sent an invalid request: {error}")),
         };
-        if answers.len() < MAX_OPEN_REQUESTS {
-            let answer = answer(&relay, &console, &name, &value, Duration::from_millis(within_ms));
-            answers.push(answer.map(move |reply| (number, reply)));
+        if pending.len() < MAX_OPEN_REQUESTS {
+            let response = dispatch(&relay, &console, &name, &value, Duration::from_millis(timeout_ms));
+            pending.push(response.map(move |reply| (number, reply)));
         } else {
             let reason = format!("this client has reached the limit of {MAX_OPEN_REQUESTS} open requests");
-            say(conversation, max_frame_bytes, number, Err(Failure::refused(reason)));
+            send_reply(connection, max_frame_bytes, number, Err(ClientFailure::refused(reason)));
         }
         // Yield, because one read can contain many requests and the node's links share this thread.
         tokio::task::coop::consume_budget().await;
@@ -129,25 +129,27 @@ async fn converse(
 }
 
 /// Starts a client's request. Only the request names matched here are available to clients.
-fn answer(
+fn dispatch(
     relay: &Relay,
-    console: &Arc<Session>,
+    console: &Arc<AdminSession>,
     name: &str,
     value: &Bytes,
-    within: Duration,
-) -> BoxFuture<'static, Reply> {
+    time_limit: Duration,
+) -> BoxFuture<'static, ClientReply> {
     let (console, line) = (Arc::clone(console), value.clone());
     match name {
-        Relay::ORDER => relay.order(value, within),
+        Relay::COMMAND => relay.execute(value, time_limit),
         Relay::SOCKETS => relay.sockets(value),
         Relay::PUBLISH => relay.publish(value),
-        Relay::ASK => relay.ask(value, within),
+        Relay::ASK => relay.forward_request(value, time_limit),
         Relay::COUNT => relay.count(value),
-        CONSOLE => async move { Ok(console.answer(&line).await.into()) }.boxed(),
-        MESSAGES => async move { console.messages().await.ok_or_else(|| Failure::refused(NOT_SUBSCRIBED)) }.boxed(),
+        CONSOLE_REQUEST => async move { Ok(console.execute_line(&line).await.into()) }.boxed(),
+        MESSAGES_REQUEST => {
+            async move { console.messages().await.ok_or_else(|| ClientFailure::refused(NOT_SUBSCRIBED)) }.boxed()
+        }
         _ => {
             let name: String = name.chars().take(64).collect();
-            ready(Err(Failure::refused(format!(
+            ready(Err(ClientFailure::refused(format!(
                 "it does not support {name:?}; it probably runs an older release than this client"
             ))))
             .boxed()
@@ -155,19 +157,19 @@ fn answer(
     }
 }
 
-fn say(conversation: &mut Conversation, max_frame_bytes: usize, number: u64, reply: Reply) {
+fn send_reply(connection: &mut ClientConnection, max_frame_bytes: usize, number: u64, reply: ClientReply) {
     let (outcome, value) = match reply {
-        Ok(value) => (Outcome::Value, value),
-        Err(failure) => (Outcome::Failed(failure), Bytes::new()),
+        Ok(value) => (ClientOutcome::Value, value),
+        Err(failure) => (ClientOutcome::Failed(failure), Bytes::new()),
     };
-    let head = seal(&Answer { number, outcome });
+    let header = encode(&ClientReplyHeader { number, outcome });
     // The class byte counts too.
-    let bytes = 1 + head.len() + value.len();
+    let bytes = 1 + header.len() + value.len();
     if bytes <= max_frame_bytes {
-        conversation.say(&[&head, &value]);
+        connection.send(&[&header, &value]);
     } else {
         let reason = format!("the reply has {bytes} bytes, over the limit of {max_frame_bytes} (max_frame_bytes)");
-        let outcome = Outcome::Failed(Failure::Unconfirmed { reason });
-        conversation.say(&[&seal(&Answer { number, outcome })]);
+        let outcome = ClientOutcome::Failed(ClientFailure::Unconfirmed { reason });
+        connection.send(&[&encode(&ClientReplyHeader { number, outcome })]);
     }
 }

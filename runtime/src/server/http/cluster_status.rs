@@ -12,37 +12,37 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::task::JoinSet;
 
-use super::status::Question;
-use crate::rpc::Heard;
+use super::status::StatusQuery;
+use crate::rpc::ReceiverEvent;
 use crate::{MemberState, Node, RequestError};
 
 /// The name of the status request.
-const FACTS: &str = "headcount:facts";
+const STATUS_REQUEST: &str = "headcount:facts";
 
 /// The timeout for each node's reply. It is shorter than the lifetime of an HTTP connection.
-const WITHIN: Duration = Duration::from_secs(2);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The result of querying one node.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Told {
+pub(super) enum NodeResult {
     Answer(Box<RawValue>),
     Error(String),
 }
 
 /// Serves status queries from other nodes until the returned set is dropped. They run on this thread, because answering
 /// is cheaper than a thread switch.
-pub(crate) fn answer_others(node: Node) -> JoinSet<()> {
+pub(crate) fn serve_peers(node: Node) -> JoinSet<()> {
     let (mut task, exchange) = (JoinSet::new(), Arc::clone(&node.exchange));
     task.spawn_local(async move {
-        let receiver = move |heard| {
-            let Heard::Request(request) = heard else { return };
+        let receiver = move |event| {
+            let ReceiverEvent::Request(request) = event else { return };
             // An unknown query, as from a newer node, gets an empty reply.
-            let question = std::str::from_utf8(&request.value).ok().and_then(|target| Question::parse(target).ok()?);
-            request.owed.give(question.map(|question| question.answer(&node)).unwrap_or_default());
+            let query = std::str::from_utf8(&request.value).ok().and_then(|target| StatusQuery::parse(target).ok()?);
+            request.responder.reply(query.map(|query| query.execute(&node)).unwrap_or_default());
         };
         // This fails only if the node is stopping.
-        if let Ok(_serving) = exchange.serve(FACTS, Arc::new(receiver)).await {
+        if let Ok(_serving) = exchange.serve(STATUS_REQUEST, Arc::new(receiver)).await {
             std::future::pending::<()>().await;
         }
     });
@@ -54,23 +54,26 @@ pub(crate) fn answer_others(node: Node) -> JoinSet<()> {
 ///
 /// # Errors
 /// If the request could not be sent to any node.
-pub(super) async fn ask(node: &Node, target: &str) -> Result<BTreeMap<String, Told>, RequestError> {
+pub(super) async fn query_all(node: &Node, target: &str) -> Result<BTreeMap<String, NodeResult>, RequestError> {
     let up = node.members().current().into_iter().filter(|(_, state)| *state == MemberState::Up);
     let nodes = up.map(|(member, _)| member.node);
-    let mut answers =
-        node.requests().timeout(WITHIN).ask_each_bytes(nodes, FACTS, Bytes::copy_from_slice(target.as_bytes()))?;
-    let mut told = BTreeMap::new();
-    while let Some((node, answer)) = answers.recv().await {
-        let answer = match answer {
+    let mut replies = node.requests().timeout(REPLY_TIMEOUT).ask_each_bytes(
+        nodes,
+        STATUS_REQUEST,
+        Bytes::copy_from_slice(target.as_bytes()),
+    )?;
+    let mut results = BTreeMap::new();
+    while let Some((node, reply)) = replies.recv().await {
+        let reply = match reply {
             Ok(json) => serde_json::from_slice(&json)
-                .map(Told::Answer)
+                .map(NodeResult::Answer)
                 .map_err(|_| "it does not support this request".to_owned()),
             Err(RequestError::NotServed { .. }) => {
                 Err("it is older than this node, or built without `http`".to_owned())
             }
             Err(error) => Err(error.to_string()),
         };
-        told.insert(node.whole().to_owned(), answer.unwrap_or_else(Told::Error));
+        results.insert(node.whole().to_owned(), reply.unwrap_or_else(NodeResult::Error));
     }
-    Ok(told)
+    Ok(results)
 }

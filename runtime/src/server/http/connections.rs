@@ -17,31 +17,31 @@ use tokio::task::{spawn_local, yield_now};
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::Desk;
+use super::HttpHandler;
 
 /// The maximum lifetime of a connection.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum number of concurrent connections: a quarter of the usual file descriptor limit.
 const MAX_CONNECTIONS: usize = 256;
 
 /// The number of connections accepted before yielding to the open ones.
-const IN_ONE_TURN: usize = 16;
+const ACCEPT_BATCH: usize = 16;
 
 /// The maximum size of a request line and its headers.
 const MAX_HEAD_BYTES: usize = 128 * 1024;
 
-pub(super) async fn serve(listener: TcpListener, desk: Rc<Desk>) {
+pub(super) async fn serve(listener: TcpListener, handler: Rc<HttpHandler>) {
     let mut open = VecDeque::<AbortOnDropHandle<_>>::new();
     loop {
-        for _ in 0..IN_ONE_TURN {
+        for _ in 0..ACCEPT_BATCH {
             let accepted = listener.accept().await;
             open.retain(|connection| !connection.is_finished());
             if let Ok((stream, _)) = accepted {
                 open.truncate(MAX_CONNECTIONS - 1);
                 open.push_front(AbortOnDropHandle::new(spawn_local(timeout(
-                    PATIENCE,
-                    attend(stream, Rc::clone(&desk)),
+                    CONNECTION_TIMEOUT,
+                    serve_connection(stream, Rc::clone(&handler)),
                 ))));
             } else {
                 // File descriptors have run out.
@@ -53,11 +53,11 @@ pub(super) async fn serve(listener: TcpListener, desk: Rc<Desk>) {
     }
 }
 
-async fn attend(stream: TcpStream, desk: Rc<Desk>) {
-    let answer = service_fn(async |request| Ok::<_, Infallible>(desk.answer(&request).await));
+async fn serve_connection(stream: TcpStream, handler: Rc<HttpHandler>) {
+    let service = service_fn(async |request| Ok::<_, Infallible>(handler.handle(&request).await));
     let mut http = http1::Builder::new();
     http.keep_alive(false).max_buf_size(MAX_HEAD_BYTES);
-    if let Err(error) = http.serve_connection(TokioIo::new(stream), answer).await {
+    if let Err(error) = http.serve_connection(TokioIo::new(stream), service).await {
         tracing::debug!(%error, "an HTTP connection ended early");
     }
 }

@@ -3,11 +3,11 @@
 use headcount_cluster::{Member, MemberDetails, MemberState};
 use serde::Serialize;
 
-use crate::server::admin::console::report::{link, state_name};
+use crate::server::admin::console::report::{link_state, state_name};
 use crate::{Node, VERSION};
 
 #[derive(Debug, Serialize)]
-pub(super) struct MemberLine {
+pub(super) struct MemberSummary {
     name: String,
     address: String,
     incarnation: String,
@@ -20,7 +20,7 @@ pub(super) struct MemberLine {
     version: Option<String>,
 }
 
-impl MemberLine {
+impl MemberSummary {
     fn new(member: &Member, state: MemberState, link: &'static str) -> Self {
         Self {
             name: member.node.whole().to_owned(),
@@ -37,21 +37,23 @@ impl MemberLine {
 }
 
 /// The peer's name and link state, if the link has a problem.
-pub(super) fn trouble(with: &MemberDetails) -> Option<(String, &'static str)> {
-    let link = link(with);
-    (link != "linked").then(|| (with.member.node.whole().to_owned(), link))
+pub(super) fn link_problem(peer: &MemberDetails) -> Option<(String, &'static str)> {
+    let link = link_state(peer);
+    (link != "linked").then(|| (peer.member.node.whole().to_owned(), link))
 }
 
 /// This node first, then the others by name.
-pub(super) fn of(node: &Node) -> Vec<MemberLine> {
-    let this =
-        MemberLine { version: Some(VERSION.to_owned()), ..MemberLine::new(&node.me(), MemberState::Up, "this node") };
-    let others = node.member_details().into_iter().map(|other| MemberLine {
+pub(super) fn list(node: &Node) -> Vec<MemberSummary> {
+    let this = MemberSummary {
+        version: Some(VERSION.to_owned()),
+        ..MemberSummary::new(&node.me(), MemberState::Up, "this node")
+    };
+    let others = node.member_details().into_iter().map(|other| MemberSummary {
         round_trip_seconds: other.round_trip.map(|time| time.as_secs_f64()),
         clock_ahead_seconds: other.clock_ahead_ms.map(|ahead_ms| ahead_ms as f64 / 1000.0),
         state_for_seconds: Some(other.state_for.as_secs()),
         version: other.version.clone(),
-        ..MemberLine::new(&other.member, other.state, link(&other))
+        ..MemberSummary::new(&other.member, other.state, link_state(&other))
     });
     std::iter::once(this).chain(others).collect()
 }

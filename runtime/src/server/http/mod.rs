@@ -27,118 +27,133 @@ use hyper::header::{
 use hyper::http::uri::{Authority, PathAndQuery};
 use hyper::{Method, Request, Response, StatusCode};
 
-pub(crate) use self::cluster_status::answer_others;
+pub(crate) use self::cluster_status::serve_peers;
 use self::connections::serve;
-use self::status::Question;
+use self::status::StatusQuery;
 pub use self::warnings::LastWarnings;
 use crate::metrics::prometheus;
 use crate::{Config, Node, NodeError};
 
 /// Serves HTTP on the first free address of the `http` setting until this thread exits. If a token is set, every route
 /// that exposes node data requires it, except `/health` and `/ready`.
-pub(crate) fn open(node: &Node, config: &Config) -> Result<(), NodeError> {
+pub(crate) fn start(node: &Node, config: &Config) -> Result<(), NodeError> {
     let addrs = config.http_addrs()?;
     let Some((&addr, spare)) = addrs.split_first() else { return Ok(()) };
     let others = spare.last().map(|last| format!(", and the ports up to {} failed too", last.port()));
-    let failed = |reason| NodeError::Http { addr, reason: format!("{reason}{}", others.as_deref().unwrap_or("")) };
-    let listener = crate::server::tcp::listen_at_first(&addrs).map_err(failed)?;
-    let at = listener.local_addr().map_err(failed)?;
+    let to_error = |reason| NodeError::Http { addr, reason: format!("{reason}{}", others.as_deref().unwrap_or("")) };
+    let listener = crate::server::tcp::bind_first_free(&addrs).map_err(to_error)?;
+    let local_addr = listener.local_addr().map_err(to_error)?;
     tracing::info!(node = %node.me().node, "serving the dashboard, /health, /ready, /metrics, /members and /stats at \
-        http://{at}");
-    tokio::task::spawn_local(serve(listener, Rc::new(Desk { node: node.clone(), token: config.http_token.clone() })));
+        http://{local_addr}");
+    tokio::task::spawn_local(serve(
+        listener,
+        Rc::new(HttpHandler { node: node.clone(), token: config.http_token.clone() }),
+    ));
     Ok(())
 }
 
-struct Desk {
+struct HttpHandler {
     node: Node,
     token: Option<String>,
 }
 
-impl Desk {
-    async fn answer(&self, request: &Request<Incoming>) -> Response<Full<Bytes>> {
+impl HttpHandler {
+    async fn handle(&self, request: &Request<Incoming>) -> Response<Full<Bytes>> {
         if !matches!(*request.method(), Method::GET | Method::HEAD) {
-            return with(ALLOW, "GET, HEAD", text(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD are supported\n"));
+            return with_header(
+                ALLOW,
+                "GET, HEAD",
+                text_response(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD are supported\n"),
+            );
         }
         let path = request.uri().path();
         match path {
             "/health" if self.node.stopped.borrow().is_some() => {
-                return text(StatusCode::SERVICE_UNAVAILABLE, "stopped\n");
+                return text_response(StatusCode::SERVICE_UNAVAILABLE, "stopped\n");
             }
-            "/health" => return text(StatusCode::OK, "ok\n"),
-            "/ready" if self.node.is_ready() => return text(StatusCode::OK, "ready\n"),
+            "/health" => return text_response(StatusCode::OK, "ok\n"),
+            "/ready" if self.node.is_ready() => return text_response(StatusCode::OK, "ready\n"),
             "/ready" => {
-                let why = self.node.shortfall().map(|shortfall| format!(": this node {shortfall}")).unwrap_or_default();
-                return text(StatusCode::SERVICE_UNAVAILABLE, format!("joining{why}\n"));
+                let reason = self
+                    .node
+                    .quorum_shortfall()
+                    .map(|shortfall| format!(": this node {shortfall}"))
+                    .unwrap_or_default();
+                return text_response(StatusCode::SERVICE_UNAVAILABLE, format!("joining{reason}\n"));
             }
             // The static files contain no node data, so they need no token.
-            "/" => return page("text/html; charset=utf-8", include_str!("dashboard/index.html")),
-            "/page.css" => return page("text/css", include_str!("dashboard/page.css")),
-            "/page.js" => return page(SCRIPT, include_str!("dashboard/page.js")),
-            "/nodes.js" => return page(SCRIPT, include_str!("dashboard/nodes.js")),
-            "/ring.js" => return page(SCRIPT, include_str!("dashboard/ring.js")),
-            "/states.js" => return page(SCRIPT, include_str!("dashboard/states.js")),
-            "/key.js" => return page(SCRIPT, include_str!("dashboard/key.js")),
-            "/render.js" => return page(SCRIPT, include_str!("dashboard/render.js")),
+            "/" => return static_file("text/html; charset=utf-8", include_str!("dashboard/index.html")),
+            "/page.css" => return static_file("text/css", include_str!("dashboard/page.css")),
+            "/page.js" => return static_file(JAVASCRIPT, include_str!("dashboard/page.js")),
+            "/nodes.js" => return static_file(JAVASCRIPT, include_str!("dashboard/nodes.js")),
+            "/ring.js" => return static_file(JAVASCRIPT, include_str!("dashboard/ring.js")),
+            "/states.js" => return static_file(JAVASCRIPT, include_str!("dashboard/states.js")),
+            "/key.js" => return static_file(JAVASCRIPT, include_str!("dashboard/key.js")),
+            "/render.js" => return static_file(JAVASCRIPT, include_str!("dashboard/render.js")),
             _ => {}
         }
-        if let Err(refused) = self.check(request.headers()) {
-            return refused;
+        if let Err(rejection) = self.authorize(request.headers()) {
+            return rejection;
         }
         if path == "/metrics" {
-            return with_type("text/plain; version=0.0.4", prometheus::of(&self.node));
+            return typed_response("text/plain; version=0.0.4", prometheus::render(&self.node));
         }
         let target = request.uri().path_and_query().map_or(path, PathAndQuery::as_str);
-        let of_all = target.strip_prefix("/all").filter(|rest| rest.starts_with('/'));
-        match Question::parse(of_all.unwrap_or(target)) {
-            Err(why) => text(StatusCode::BAD_REQUEST, why),
-            Ok(None) => text(
+        let cluster_target = target.strip_prefix("/all").filter(|rest| rest.starts_with('/'));
+        match StatusQuery::parse(cluster_target.unwrap_or(target)) {
+            Err(reason) => text_response(StatusCode::BAD_REQUEST, reason),
+            Ok(None) => text_response(
                 StatusCode::NOT_FOUND,
                 "not found; the routes are /, /health, /ready, /metrics, /members, /stats, /overview and \
                  /key?name=KEY. Prefix the last four with /all to query all nodes, as in /all/stats\n",
             ),
-            Ok(Some(question)) => match of_all {
-                None => with_type(JSON, question.answer(&self.node)),
-                Some(target) => self.ask_all(target).await,
+            Ok(Some(query)) => match cluster_target {
+                None => typed_response(JSON, query.execute(&self.node)),
+                Some(target) => self.query_all(target).await,
             },
         }
     }
 
-    async fn ask_all(&self, target: &str) -> Response<Full<Bytes>> {
-        match cluster_status::ask(&self.node, target).await {
-            Ok(told) => with_type(JSON, status::json(&told)),
-            Err(error) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")),
+    async fn query_all(&self, target: &str) -> Response<Full<Bytes>> {
+        match cluster_status::query_all(&self.node, target).await {
+            Ok(results) => typed_response(JSON, status::to_json(&results)),
+            Err(error) => text_response(StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")),
         }
     }
 
     /// Rejects unauthorized requests.
-    fn check(&self, headers: &HeaderMap) -> Result<(), Response<Full<Bytes>>> {
+    fn authorize(&self, headers: &HeaderMap) -> Result<(), Response<Full<Bytes>>> {
         let Some(token) = &self.token else {
-            return if headers.get(HOST).is_none_or(is_this_machine) {
+            return if headers.get(HOST).is_none_or(is_allowed_host) {
                 Ok(())
             } else {
-                Err(text(
+                Err(text_response(
                     StatusCode::FORBIDDEN,
                     "without `http_token`, the Host header must be `localhost` or an IP address\n",
                 ))
             };
         };
-        if is_token(token, headers.get(AUTHORIZATION)) {
+        if has_valid_token(token, headers.get(AUTHORIZATION)) {
             return Ok(());
         }
-        let words = "this route requires the header `Authorization: Bearer` with the node's `http_token`\n";
-        Err(with(WWW_AUTHENTICATE, "Bearer realm=\"headcount\"", text(StatusCode::UNAUTHORIZED, words)))
+        let message = "this route requires the header `Authorization: Bearer` with the node's `http_token`\n";
+        Err(with_header(
+            WWW_AUTHENTICATE,
+            "Bearer realm=\"headcount\"",
+            text_response(StatusCode::UNAUTHORIZED, message),
+        ))
     }
 }
 
 /// Guards against DNS rebinding. A foreign site can point its own host name at this machine and read responses through
 /// a local browser, but it cannot change the name in the `Host` header.
-fn is_this_machine(host: &HeaderValue) -> bool {
+fn is_allowed_host(host: &HeaderValue) -> bool {
     let Ok(authority) = Authority::try_from(host.as_bytes()) else { return false };
     let name = authority.host().trim_matches(['[', ']']);
     name.eq_ignore_ascii_case("localhost") || name.parse::<IpAddr>().is_ok()
 }
 
-fn is_token(token: &str, given: Option<&HeaderValue>) -> bool {
+fn has_valid_token(token: &str, given: Option<&HeaderValue>) -> bool {
     // A secret read from a file may end with a newline, which a header cannot contain.
     let token = token.trim_end();
     let given = given.and_then(|given| given.as_bytes().split_at_checked(BEARER.len()));
@@ -152,26 +167,26 @@ const BEARER: &[u8] = b"Bearer ";
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
-const SCRIPT: &str = "text/javascript";
+const JAVASCRIPT: &str = "text/javascript";
 
-fn text(status: StatusCode, words: impl Into<Bytes>) -> Response<Full<Bytes>> {
-    let mut response = with_type(TEXT, words);
+fn text_response(status: StatusCode, message: impl Into<Bytes>) -> Response<Full<Bytes>> {
+    let mut response = typed_response(TEXT, message);
     *response.status_mut() = status;
     response
 }
 
 /// Serves a dashboard file, with a content security policy that forbids external resources and scripts.
-fn page(kind: &'static str, content: &'static str) -> Response<Full<Bytes>> {
-    let rules = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; \
+fn static_file(content_type: &'static str, content: &'static str) -> Response<Full<Bytes>> {
+    let policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; \
                  frame-ancestors 'none'";
-    with(CONTENT_SECURITY_POLICY, rules, with_type(kind, content))
+    with_header(CONTENT_SECURITY_POLICY, policy, typed_response(content_type, content))
 }
 
-fn with_type(kind: &'static str, body: impl Into<Bytes>) -> Response<Full<Bytes>> {
-    with(CONTENT_TYPE, kind, Response::new(Full::new(body.into())))
+fn typed_response(content_type: &'static str, body: impl Into<Bytes>) -> Response<Full<Bytes>> {
+    with_header(CONTENT_TYPE, content_type, Response::new(Full::new(body.into())))
 }
 
-fn with(header: HeaderName, value: &'static str, mut response: Response<Full<Bytes>>) -> Response<Full<Bytes>> {
+fn with_header(header: HeaderName, value: &'static str, mut response: Response<Full<Bytes>>) -> Response<Full<Bytes>> {
     response.headers_mut().insert(header, HeaderValue::from_static(value));
     response
 }

@@ -8,19 +8,19 @@ use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 use serde::Serialize;
 
-use super::key::{self, Found};
+use super::key::{self, KeyPreview};
 use super::{members, warnings};
 use crate::{Node, NodeStats};
 
 /// The number of busiest keys and topics reported.
-const BUSIEST: usize = 10;
+const MAX_HOT_NAMES: usize = 10;
 
 /// The number of warnings reported per node.
-const WARNINGS: usize = 10;
+const MAX_WARNINGS: usize = 10;
 
 /// A status query that any node can answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Question {
+pub(super) enum StatusQuery {
     Members,
     Stats,
     Overview,
@@ -42,18 +42,18 @@ struct Overview {
     stats: NodeStats,
     /// The peers with link problems, and each one's problem.
     troubles: BTreeMap<String, &'static str>,
-    busiest_keys: Vec<Busy>,
-    busiest_topics: Vec<Busy>,
+    busiest_keys: Vec<HotName>,
+    busiest_topics: Vec<HotName>,
     warnings: Vec<warnings::Warning>,
 }
 
 #[derive(Debug, Serialize)]
-struct Busy {
+struct HotName {
     name: String,
     per_second: f64,
 }
 
-impl Question {
+impl StatusQuery {
     /// Parses a path and query string. Returns `None` for an unknown path.
     ///
     /// # Errors
@@ -74,41 +74,41 @@ impl Question {
         }))
     }
 
-    pub(super) fn answer(&self, node: &Node) -> Bytes {
+    pub(super) fn execute(&self, node: &Node) -> Bytes {
         match self {
-            Self::Members => json(&members::of(node)),
-            Self::Stats => json(&node.stats()),
+            Self::Members => to_json(&members::list(node)),
+            Self::Stats => to_json(&node.stats()),
             Self::Overview => overview(node),
-            Self::Key(name) => {
-                json(&node.shared.read(|state, now| state.inspect(name, key::MOST, now)).map(Found::from))
-            }
+            Self::Key(name) => to_json(
+                &node.shared.read(|state, now| state.inspect(name, key::PREVIEW_LIMITS, now)).map(KeyPreview::from),
+            ),
         }
     }
 }
 
 fn overview(node: &Node) -> Bytes {
-    let troubles = node.member_details().into_iter().filter_map(|other| members::trouble(&other));
-    let [busiest_keys, busiest_topics] = node.shared.read(|state, _| state.busiest(BUSIEST)).map(|names| {
-        let busy = |(name, per_second): (Bytes, f64)| Busy { name: key::text(&name, false), per_second };
+    let troubles = node.member_details().into_iter().filter_map(|other| members::link_problem(&other));
+    let [busiest_keys, busiest_topics] = node.shared.read(|state, _| state.hottest(MAX_HOT_NAMES)).map(|names| {
+        let busy = |(name, per_second): (Bytes, f64)| HotName { name: key::preview_text(&name, false), per_second };
         names.into_iter().map(busy).collect()
     });
     let me = node.me();
-    json(&Overview {
+    to_json(&Overview {
         address: me.addr.to_string(),
         is_ready: node.is_ready(),
         fleet_size: node.exchange.limits().fleet_size,
-        waits_for_fleet: node.shortfall().is_some(),
+        waits_for_fleet: node.quorum_shortfall().is_some(),
         lacks_majority: node.shared.read(|state, _| state.lacks_majority()),
-        refused_seconds_ago: node.view.refused_at.lock().map(|at| at.elapsed().as_secs()),
+        refused_seconds_ago: node.member_cache.refused_at.lock().map(|at| at.elapsed().as_secs()),
         stats: node.stats(),
         troubles: troubles.collect(),
         busiest_keys,
         busiest_topics,
-        warnings: warnings::last(me.node.whole(), WARNINGS),
+        warnings: warnings::recent(me.node.whole(), MAX_WARNINGS),
     })
 }
 
-pub(super) fn json(value: &impl Serialize) -> Bytes {
+pub(super) fn to_json(value: &impl Serialize) -> Bytes {
     // Serializing numbers and strings cannot fail.
     serde_json::to_vec(value).unwrap_or_default().into()
 }

@@ -12,10 +12,10 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
 /// The number of warnings kept, across all nodes in this process.
-const MOST: usize = 200;
+const MAX_RECORDS: usize = 200;
 
 /// Process-wide, like the log itself.
-static KEPT: Mutex<VecDeque<Kept>> = Mutex::new(VecDeque::new());
+static RECORDS: Mutex<VecDeque<WarningRecord>> = Mutex::new(VecDeque::new());
 
 /// A tracing layer that keeps headcount's recent warnings for the dashboards of the nodes in this process. The
 /// `headcount` CLI installs it. A game server adds it to its own subscriber:
@@ -31,14 +31,14 @@ static KEPT: Mutex<VecDeque<Kept>> = Mutex::new(VecDeque::new());
 pub struct LastWarnings;
 
 #[derive(Debug)]
-struct Kept {
+struct WarningRecord {
     at: Instant,
     is_error: bool,
-    words: Words,
+    fields: EventFields,
 }
 
 #[derive(Debug, Default)]
-struct Words {
+struct EventFields {
     /// The node that logged it, if known.
     node: Option<String>,
     text: String,
@@ -54,21 +54,21 @@ pub(super) struct Warning {
 
 impl<S: Subscriber> Layer<S> for LastWarnings {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let about = event.metadata();
-        if *about.level() > Level::WARN || !about.target().starts_with("headcount") {
+        let metadata = event.metadata();
+        if *metadata.level() > Level::WARN || !metadata.target().starts_with("headcount") {
             return;
         }
-        let mut words = Words::default();
-        event.record(&mut words);
-        let mut kept = KEPT.lock();
-        if kept.len() == MOST {
-            kept.pop_front();
+        let mut fields = EventFields::default();
+        event.record(&mut fields);
+        let mut records = RECORDS.lock();
+        if records.len() == MAX_RECORDS {
+            records.pop_front();
         }
-        kept.push_back(Kept { at: Instant::now(), is_error: *about.level() == Level::ERROR, words });
+        records.push_back(WarningRecord { at: Instant::now(), is_error: *metadata.level() == Level::ERROR, fields });
     }
 }
 
-impl Visit for Words {
+impl Visit for EventFields {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
         match field.name() {
             "node" => self.node = Some(format!("{value:?}")),
@@ -81,13 +81,14 @@ impl Visit for Words {
 }
 
 /// A node's last `limit` warnings, newest first, including those that name no node.
-pub(super) fn last(node: &str, most: usize) -> Vec<Warning> {
-    let kept = KEPT.lock();
-    let of_node = kept.iter().rev().filter(|kept| kept.words.node.as_deref().is_none_or(|by| by == node));
-    let warnings = of_node.take(most).map(|kept| Warning {
-        seconds_ago: kept.at.elapsed().as_secs(),
-        is_error: kept.is_error,
-        text: kept.words.text.clone(),
+pub(super) fn recent(node: &str, limit: usize) -> Vec<Warning> {
+    let stored = RECORDS.lock();
+    let matching =
+        stored.iter().rev().filter(|stored| stored.fields.node.as_deref().is_none_or(|logged_by| logged_by == node));
+    let warnings = matching.take(limit).map(|stored| Warning {
+        seconds_ago: stored.at.elapsed().as_secs(),
+        is_error: stored.is_error,
+        text: stored.fields.text.clone(),
     });
     warnings.collect()
 }
@@ -99,7 +100,7 @@ mod tests {
     use super::*;
 
     fn texts(node: &str) -> Vec<String> {
-        last(node, 10).into_iter().map(|warning| warning.text).collect()
+        recent(node, 10).into_iter().map(|warning| warning.text).collect()
     }
 
     #[test]

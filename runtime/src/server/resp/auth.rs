@@ -15,13 +15,14 @@ impl Users {
     }
 
     /// Whether clients need no password.
-    pub(super) fn is_open(&self) -> bool {
+    pub(super) fn allows_anonymous(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Checks a login. A user may have several passwords, so that they can be rotated without downtime.
-    pub(super) fn admit(&self, user: &[u8], password: &[u8]) -> bool {
-        let fits = |(name, secret): &(String, String)| name.as_bytes().ct_eq(user) & secret.as_bytes().ct_eq(password);
-        self.0.iter().any(|login| fits(login).into()) || self.is_open() && user == DEFAULT_USER.as_bytes()
+    pub(super) fn authenticate(&self, user: &[u8], password: &[u8]) -> bool {
+        let is_match =
+            |(name, secret): &(String, String)| name.as_bytes().ct_eq(user) & secret.as_bytes().ct_eq(password);
+        self.0.iter().any(|login| is_match(login).into()) || self.allows_anonymous() && user == DEFAULT_USER.as_bytes()
     }
 }

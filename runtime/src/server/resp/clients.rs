@@ -11,17 +11,17 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Waker;
 
 use bytes::Bytes;
-use headcount_presence::door::{Listener, Passing, SHARD_PREFIX};
+use headcount_presence::internal::{Listener, ListenerMessage, SHARD_PREFIX};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::Door;
+use super::ServerState;
 use super::auth::DEFAULT_USER;
-use super::output::Output;
-use super::replies::{Protocol, Replies};
+use super::output::OutputBuffer;
+use super::replies::{Protocol, ReplyWriter};
 
 #[derive(Debug, Default)]
-pub(super) struct Clients {
+pub(super) struct ClientRegistry {
     all: Mutex<BTreeMap<u64, Arc<Client>>>,
     last_id: AtomicU64,
 }
@@ -29,20 +29,20 @@ pub(super) struct Clients {
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) id: u64,
-    from: Option<SocketAddr>,
+    peer_addr: Option<SocketAddr>,
     /// The local address that it connected to, or `None` on a Unix socket.
-    pub(super) to: Option<SocketAddr>,
-    pub(super) since: Instant,
+    pub(super) local_addr: Option<SocketAddr>,
+    pub(super) connected_at: Instant,
     /// Whether it is blocked in a pop that has no element yet, or in `WAIT` or `WAITAOF`.
     pub(super) is_blocked: AtomicBool,
-    pub(super) about: Mutex<About>,
+    pub(super) info: Mutex<ClientInfo>,
     inbox: Mutex<Inbox>,
     max_unread_bytes: usize,
 }
 
 /// The metadata shown by `CLIENT LIST`.
 #[derive(Debug, Clone)]
-pub(super) struct About {
+pub(super) struct ClientInfo {
     pub(super) name: String,
     pub(super) user: String,
     pub(super) library: String,
@@ -53,29 +53,29 @@ pub(super) struct About {
 
 #[derive(Debug, Default)]
 struct Inbox {
-    output: Output,
+    output: OutputBuffer,
     protocol: Protocol,
-    end: Option<End>,
+    close_reason: Option<DisconnectReason>,
     waker: Option<Waker>,
 }
 
 /// Why the node closes a connection. A later variant takes precedence over an earlier one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum End {
-    Parting,
+pub(super) enum DisconnectReason {
+    Leaving,
     Killed,
-    Slow,
+    SlowReader,
     /// A subscriber missed messages. Disconnecting is the only way to signal that in this protocol.
-    Missed,
+    MissedMessages,
 }
 
-/// A client's registration in [`Clients`], removed on drop.
-pub(super) struct Entered {
-    pub(super) door: Arc<Door>,
+/// A client's registration in [`ClientRegistry`], removed on drop.
+pub(super) struct ClientGuard {
+    pub(super) server: Arc<ServerState>,
     pub(super) client: Arc<Client>,
 }
 
-impl Clients {
+impl ClientRegistry {
     pub(super) fn next_id(&self) -> u64 {
         self.last_id.fetch_add(1, Ordering::Relaxed) + 1
     }
@@ -95,21 +95,26 @@ impl Clients {
 }
 
 impl Client {
-    pub(super) fn new(id: u64, from: Option<SocketAddr>, to: Option<SocketAddr>, max_unread_bytes: usize) -> Self {
-        let (is_blocked, about, inbox) = Default::default();
-        Self { id, from, to, since: Instant::now(), is_blocked, about, inbox, max_unread_bytes }
+    pub(super) fn new(
+        id: u64,
+        peer_addr: Option<SocketAddr>,
+        local_addr: Option<SocketAddr>,
+        max_unread_bytes: usize,
+    ) -> Self {
+        let (is_blocked, info, inbox) = Default::default();
+        Self { id, peer_addr, local_addr, connected_at: Instant::now(), is_blocked, info, inbox, max_unread_bytes }
     }
 
-    pub(super) fn from(&self) -> String {
-        self.from.map_or_else(|| "unix:0".to_owned(), |from| from.to_string())
+    pub(super) fn peer_addr(&self) -> String {
+        self.peer_addr.map_or_else(|| "unix:0".to_owned(), |peer_addr| peer_addr.to_string())
     }
 
     /// Its address and self-reported labels, in the format of `CLIENT LIST`.
     pub(super) fn describe(&self) -> String {
-        let about = self.about.lock();
-        let labels = [("name", &about.name), ("lib-name", &about.library)];
+        let info = self.info.lock();
+        let labels = [("name", &info.name), ("lib-name", &info.library)];
         let given = labels.into_iter().filter(|(_, value)| !value.is_empty());
-        given.fold(self.from(), |text, (label, value)| format!("{text} {label}={value}"))
+        given.fold(self.peer_addr(), |text, (label, value)| format!("{text} {label}={value}"))
     }
 
     pub(super) fn is_blocked(&self) -> bool {
@@ -120,14 +125,14 @@ impl Client {
         self.inbox.lock().protocol
     }
 
-    pub(super) fn end(&self, end: End) {
+    pub(super) fn close(&self, reason: DisconnectReason) {
         let mut inbox = self.inbox.lock();
-        inbox.end = inbox.end.max(Some(end));
+        inbox.close_reason = inbox.close_reason.max(Some(reason));
         inbox.wake();
     }
 
     /// Appends pending messages to the replies, and encodes future messages in the same protocol version.
-    pub(super) fn collect(&self, out: &mut Replies) {
+    pub(super) fn drain_messages(&self, out: &mut ReplyWriter) {
         let mut inbox = self.inbox.lock();
         out.output.append(&mut inbox.output);
         inbox.protocol = out.protocol;
@@ -135,36 +140,36 @@ impl Client {
 
     /// Like [`collect`](Self::collect), and registers `waker` for the next message or a request to close the
     /// connection.
-    pub(super) fn poll(&self, out: &mut Output, waker: &Waker) -> Option<End> {
+    pub(super) fn poll(&self, out: &mut OutputBuffer, waker: &Waker) -> Option<DisconnectReason> {
         let mut inbox = self.inbox.lock();
         if !inbox.output.is_empty() {
             if out.len() > self.max_unread_bytes {
-                return Some(End::Slow);
+                return Some(DisconnectReason::SlowReader);
             }
             out.append(&mut inbox.output);
         }
         inbox.waker.get_or_insert_with(|| waker.clone());
-        inbox.end
+        inbox.close_reason
     }
 }
 
 impl Listener for Client {
-    fn hear(&self, message: &mut Passing<'_>) {
+    fn on_message(&self, message: &mut ListenerMessage<'_>) {
         let mut inbox = self.inbox.lock();
         if inbox.output.len() > self.max_unread_bytes {
-            inbox.end = inbox.end.max(Some(End::Slow));
+            inbox.close_reason = inbox.close_reason.max(Some(DisconnectReason::SlowReader));
         } else {
-            let Passing { topic, pattern, payload, ref mut encoded } = *message;
+            let ListenerMessage { topic, pattern, payload, ref mut encoded } = *message;
             let protocol = inbox.protocol;
-            inbox
-                .output
-                .share(encoded[protocol as usize].get_or_insert_with(|| encode(protocol, topic, pattern, payload)));
+            inbox.output.push_shared(
+                encoded[protocol as usize].get_or_insert_with(|| encode_message(protocol, topic, pattern, payload)),
+            );
         }
         inbox.wake();
     }
 
-    fn miss(&self) {
-        self.end(End::Missed);
+    fn on_gap(&self) {
+        self.close(DisconnectReason::MissedMessages);
     }
 }
 
@@ -176,35 +181,35 @@ impl Inbox {
     }
 }
 
-fn encode(protocol: Protocol, topic: &[u8], pattern: Option<&[u8]>, payload: &[u8]) -> Bytes {
-    let mut out = Replies::new(protocol);
+fn encode_message(protocol: Protocol, topic: &[u8], pattern: Option<&[u8]>, payload: &[u8]) -> Bytes {
+    let mut out = ReplyWriter::new(protocol);
     out.output.tail.reserve(96 + topic.len() + pattern.map_or(0, <[u8]>::len) + payload.len());
     let written = match (pattern, topic.strip_prefix(SHARD_PREFIX)) {
-        (Some(pattern), _) => out.push(4).each([b"pmessage", pattern, topic, payload]),
-        (None, Some(channel)) => out.push(3).each([b"smessage", channel, payload]),
-        (None, None) => out.push(3).each([b"message", topic, payload]),
+        (Some(pattern), _) => out.push(4).put_all([b"pmessage", pattern, topic, payload]),
+        (None, Some(channel)) => out.push(3).put_all([b"smessage", channel, payload]),
+        (None, None) => out.push(3).put_all([b"message", topic, payload]),
     };
     written.expect("a message is always smaller than the reply size limit");
     out.output.tail.into()
 }
 
-impl Default for About {
+impl Default for ClientInfo {
     fn default() -> Self {
         let (name, library, library_version, subscriptions) = Default::default();
         Self { name, user: DEFAULT_USER.to_owned(), library, library_version, subscriptions }
     }
 }
 
-impl Entered {
-    pub(super) fn new(door: &Arc<Door>, client: Client) -> Self {
+impl ClientGuard {
+    pub(super) fn new(server: &Arc<ServerState>, client: Client) -> Self {
         let client = Arc::new(client);
-        door.clients.all.lock().insert(client.id, Arc::clone(&client));
-        door.node.resp.connections.fetch_add(1, Ordering::Relaxed);
-        Self { door: Arc::clone(door), client }
+        server.clients.all.lock().insert(client.id, Arc::clone(&client));
+        server.node.resp.connections.fetch_add(1, Ordering::Relaxed);
+        Self { server: Arc::clone(server), client }
     }
 }
 
-impl Deref for Entered {
+impl Deref for ClientGuard {
     type Target = Client;
 
     fn deref(&self) -> &Client {
@@ -212,9 +217,9 @@ impl Deref for Entered {
     }
 }
 
-impl Drop for Entered {
+impl Drop for ClientGuard {
     fn drop(&mut self) {
-        self.door.clients.all.lock().remove(&self.client.id);
-        self.door.node.resp.connections.fetch_sub(1, Ordering::Relaxed);
+        self.server.clients.all.lock().remove(&self.client.id);
+        self.server.node.resp.connections.fetch_sub(1, Ordering::Relaxed);
     }
 }

@@ -16,17 +16,17 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::time::{Instant, Sleep, sleep_until, timeout};
 use tokio_util::io::poll_read_buf;
 
-use super::PATIENCE;
-use super::clients::{End, Entered};
+use super::CLIENT_TIMEOUT;
+use super::clients::{ClientGuard, DisconnectReason};
 use super::output::LARGE_BYTES;
-use super::parser::Requests;
+use super::parser::RequestParser;
 use super::session::Session;
 
 /// The number of read, execute and write rounds before yielding to other connections.
-const ROUNDS: usize = 4;
+const MAX_ROUNDS_PER_POLL: usize = 4;
 
 /// How long the last replies may take to reach a client that keeps sending.
-const LINGER: Duration = Duration::from_secs(1);
+const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) trait Stream: AsyncRead + AsyncWrite + Unpin {}
 
@@ -35,68 +35,68 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
 #[allow(clippy::struct_excessive_bools)] // they are independent of each other
 struct Connection<'a> {
     stream: &'a mut Box<dyn Stream>,
-    requests: Requests,
+    parser: RequestParser,
     session: Session,
     /// False after end of input, or once the node is leaving.
     is_reading: bool,
     /// False once a write has failed. Replies are discarded from then on.
     is_writing: bool,
     /// Whether the last parse found no complete request and no input has arrived since.
-    is_hungry: bool,
+    needs_input: bool,
     /// Whether TLS may have buffered data that the socket has not accepted.
     needs_flush: bool,
     /// When a command was last executed, or the client last accepted output.
-    active: Instant,
+    last_active: Instant,
     timer: Option<Pin<Box<Sleep>>>,
 }
 
 /// Why a connection is closed before all requests are answered.
-enum Cut {
+enum AbortReason {
     /// It was idle, or an operator killed it.
-    Quietly,
+    Silent,
     /// The client misbehaved. The reason is logged.
-    Because(&'static str),
+    Logged(&'static str),
 }
 
 /// Serves a client until either side ends the connection.
-pub(super) async fn serve(mut stream: Box<dyn Stream>, entered: Entered) {
+pub(super) async fn serve(mut stream: Box<dyn Stream>, guard: ClientGuard) {
     let mut connection = Connection {
         stream: &mut stream,
-        requests: Requests::default(),
-        session: Session::new(&entered),
+        parser: RequestParser::default(),
+        session: Session::new(&guard),
         is_reading: true,
         is_writing: true,
-        is_hungry: true,
+        needs_input: true,
         needs_flush: false,
-        active: Instant::now(),
+        last_active: Instant::now(),
         timer: None,
     };
-    let ended = poll_fn(|context| connection.poll(context)).await;
+    let result = poll_fn(|context| connection.poll(context)).await;
     drop(connection);
-    match ended {
-        Ok(()) => drop(entered),
-        Err(Cut::Quietly) => return,
-        Err(Cut::Because(why)) => return entered.door.note_dropped(&entered.from(), why),
+    match result {
+        Ok(()) => drop(guard),
+        Err(AbortReason::Silent) => return,
+        Err(AbortReason::Logged(reason)) => return guard.server.record_dropped(&guard.peer_addr(), reason),
     }
     // Closing a socket with unread bytes resets it, and the client might lose the last replies.
     let linger = async {
         stream.shutdown().await?;
         tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
     };
-    let _ = timeout(LINGER, linger).await;
+    let _ = timeout(LINGER_TIMEOUT, linger).await;
 }
 
 impl Connection<'_> {
-    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Cut>> {
-        for _ in 0..ROUNDS {
-            self.collect(context)?;
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<(), AbortReason>> {
+        for _ in 0..MAX_ROUNDS_PER_POLL {
+            self.poll_inbox(context)?;
             let has_read = self.read(context);
             if !self.is_reading || !self.is_writing {
                 self.abandon_blocked();
             }
-            let (has_worked, was_held) = (self.work(), self.session.is_unconfirmed());
-            if has_worked | self.session.poll_waits(context) | self.write(context, was_held) {
-                self.active = Instant::now();
+            let (has_executed, was_held) = (self.execute(), self.session.is_subscribe_pending());
+            if has_executed | self.session.poll_pending(context) | self.write(context, was_held) {
+                self.last_active = Instant::now();
             } else if self.is_done() {
                 return Poll::Ready(Ok(()));
             } else if !has_read {
@@ -107,56 +107,60 @@ impl Connection<'_> {
         Poll::Pending
     }
 
-    fn collect(&mut self, context: &Context<'_>) -> Result<(), Cut> {
+    fn poll_inbox(&mut self, context: &Context<'_>) -> Result<(), AbortReason> {
         match self.session.client.poll(&mut self.session.out.output, context.waker()) {
             None => {}
-            Some(End::Parting) => self.is_reading = false,
-            Some(End::Killed) => return Err(Cut::Quietly),
-            Some(End::Slow) => return Err(Cut::Because("read its messages too slowly (resp.max_unread_bytes)")),
-            Some(End::Missed) => {
-                return Err(Cut::Because("missed messages that another node dropped because its queue was full"));
+            Some(DisconnectReason::Leaving) => self.is_reading = false,
+            Some(DisconnectReason::Killed) => return Err(AbortReason::Silent),
+            Some(DisconnectReason::SlowReader) => {
+                return Err(AbortReason::Logged("read its messages too slowly (resp.max_unread_bytes)"));
+            }
+            Some(DisconnectReason::MissedMessages) => {
+                return Err(AbortReason::Logged(
+                    "missed messages that another node dropped because its queue was full",
+                ));
             }
         }
         Ok(())
     }
 
     fn read(&mut self, context: &mut Context<'_>) -> bool {
-        let is_held_up = self.session.is_clogged() || self.session.client.is_blocked();
-        let most = if is_held_up { self.session.bounds().bytes } else { LARGE_BYTES };
-        if !self.is_reading || self.session.is_over || !self.is_hungry && self.requests.backlog() >= most {
+        let is_stalled = self.session.is_output_full() || self.session.client.is_blocked();
+        let max_backlog = if is_stalled { self.session.parse_limits().bytes } else { LARGE_BYTES };
+        if !self.is_reading || self.session.is_closed || !self.needs_input && self.parser.backlog() >= max_backlog {
             return false;
         }
-        let Poll::Ready(read) = poll_read_buf(Pin::new(&mut *self.stream), context, self.requests.room()) else {
+        let Poll::Ready(read) = poll_read_buf(Pin::new(&mut *self.stream), context, self.parser.read_buffer()) else {
             return false;
         };
         self.is_reading = read.is_ok_and(|bytes| bytes > 0);
-        self.is_hungry = false;
+        self.needs_input = false;
         true
     }
 
     /// Ends a blocked command, and with it the session. As in Redis, the commands behind it are not executed.
     fn abandon_blocked(&mut self) {
         let session = &mut self.session;
-        if session.abandon_blocked() && (self.requests.has_whole() || self.requests.backlog() > 0) {
-            let why = "was blocked when its connection ended, so the commands that it sent later were not executed";
-            session.door.note_dropped(&session.client.from(), why);
+        if session.abandon_blocked() && (self.parser.has_request() || self.parser.backlog() > 0) {
+            let reason = "was blocked when its connection ended, so the commands that it sent later were not executed";
+            session.server.record_dropped(&session.client.peer_addr(), reason);
         }
     }
 
-    fn work(&mut self) -> bool {
-        if self.is_hungry || !self.session.may_work() {
+    fn execute(&mut self) -> bool {
+        if self.needs_input || !self.session.can_execute() {
             return false;
         }
-        let has_worked = self.session.work(&mut self.requests);
-        self.is_hungry = !has_worked || !self.requests.has_whole() && self.requests.backlog() == 0;
-        has_worked
+        let has_executed = self.session.execute(&mut self.parser);
+        self.needs_input = !has_executed || !self.parser.has_request() && self.parser.backlog() == 0;
+        has_executed
     }
 
     /// Writes once the session has no more output to add. Output that was held back is written immediately, because the
     /// next `SUBSCRIBE` would hold it back again.
     fn write(&mut self, context: &mut Context<'_>, was_held: bool) -> bool {
-        let has_more = !self.is_hungry && self.session.may_work() && self.session.out.output.len() < LARGE_BYTES;
-        if has_more && !was_held || self.session.is_unconfirmed() {
+        let has_more = !self.needs_input && self.session.can_execute() && self.session.out.output.len() < LARGE_BYTES;
+        if has_more && !was_held || self.session.is_subscribe_pending() {
             return false;
         }
         if self.is_writing
@@ -186,30 +190,33 @@ impl Connection<'_> {
         Ok(has_written)
     }
 
-    fn is_ending(&self) -> bool {
-        (self.session.is_over || !self.is_reading && self.is_hungry) && !self.session.is_waiting()
+    fn is_closing(&self) -> bool {
+        (self.session.is_closed || !self.is_reading && self.needs_input) && !self.session.is_waiting()
     }
 
     fn is_done(&self) -> bool {
-        self.is_ending() && self.session.out.output.is_empty() && !self.needs_flush
+        self.is_closing() && self.session.out.output.is_empty() && !self.needs_flush
     }
 
     /// The connection's next timeout, and the reason for it.
-    fn deadline(&self) -> Option<(Instant, Cut)> {
-        let (session, idle) = (&self.session, self.session.door.settings.idle_timeout);
-        if let Some(since) = session.stranger_since {
-            return Some((since + PATIENCE, Cut::Because("did not log in within 10 s")));
+    fn deadline(&self) -> Option<(Instant, AbortReason)> {
+        let (session, idle) = (&self.session, self.session.server.settings.idle_timeout);
+        if let Some(since) = session.unauthenticated_since {
+            return Some((since + CLIENT_TIMEOUT, AbortReason::Logged("did not log in within 10 s")));
         }
-        if session.is_clogged() || self.is_ending() {
-            return Some((self.active + PATIENCE, Cut::Because("did not read its replies (resp.max_unread_bytes)")));
+        if session.is_output_full() || self.is_closing() {
+            return Some((
+                self.last_active + CLIENT_TIMEOUT,
+                AbortReason::Logged("did not read its replies (resp.max_unread_bytes)"),
+            ));
         }
-        let may_idle = idle.is_zero() || session.is_waiting() || !session.subscriptions.is_empty();
-        (!may_idle).then(|| (self.active + idle, Cut::Quietly))
+        let can_idle = idle.is_zero() || session.is_waiting() || !session.subscriptions.is_empty();
+        (!can_idle).then(|| (self.last_active + idle, AbortReason::Silent))
     }
 
     /// Polls the timeout. The timer is reset when it fires too early, rather than on every command.
-    fn poll_deadline(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Cut>> {
-        let Some((deadline, cut)) = self.deadline() else { return Poll::Pending };
+    fn poll_deadline(&mut self, context: &mut Context<'_>) -> Poll<Result<(), AbortReason>> {
+        let Some((deadline, reason)) = self.deadline() else { return Poll::Pending };
         let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
         if timer.deadline() > deadline || timer.is_elapsed() && timer.deadline() < deadline {
             timer.as_mut().reset(deadline);
@@ -219,6 +226,6 @@ impl Connection<'_> {
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
-        Poll::Ready(Err(cut))
+        Poll::Ready(Err(reason))
     }
 }

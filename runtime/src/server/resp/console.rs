@@ -11,9 +11,9 @@ use headcount_presence::Error;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::Door;
-use super::commands::{self, Traits};
-use super::replies::Replies;
+use super::ServerState;
+use super::commands::{self, CommandFlags};
+use super::replies::ReplyWriter;
 use super::session::Session;
 use crate::game::lease::Spawner;
 use crate::node::{Node, TableCommand};
@@ -32,8 +32,8 @@ pub(crate) fn lookup(words: &[Bytes]) -> Option<Entry> {
     let command = commands::find(name)?;
     let args: Vec<&[u8]> = args.iter().map(AsRef::as_ref).collect();
     Some(Entry {
-        takes_arguments: command.takes(&args),
-        needs_ready: !command.is(Traits::WHILE_LOADING) && !command.is(Traits::CONNECTION),
+        takes_arguments: command.accepts_arity(&args),
+        needs_ready: !command.has_flag(CommandFlags::WHILE_LOADING) && !command.has_flag(CommandFlags::CONNECTION),
     })
 }
 
@@ -49,7 +49,11 @@ pub(crate) async fn execute(node: &Node, words: Vec<Bytes>) -> Option<Result<Vec
 }
 
 /// Hands the console's commands to the worker thread, which runs until `ended` is cancelled.
-pub(super) async fn serve(door: Arc<Door>, mut queue: mpsc::UnboundedReceiver<TableCommand>, ended: CancellationToken) {
+pub(super) async fn serve(
+    door: Arc<ServerState>,
+    mut queue: mpsc::UnboundedReceiver<TableCommand>,
+    ended: CancellationToken,
+) {
     let mut thread = None;
     while let Some(command) = queue.recv().await {
         match thread.take().map_or_else(|| Spawner::on_new_thread("headcount-console", ended.clone()), Ok) {
@@ -58,7 +62,7 @@ pub(super) async fn serve(door: Arc<Door>, mut queue: mpsc::UnboundedReceiver<Ta
                 thread.insert(spawner).spawn(move || run(door, command));
             }
             Err(error) => {
-                let mut out = Replies::default();
+                let mut out = ReplyWriter::default();
                 out.error(
                     &format!("ERR the command was not executed, because no thread can be started: {error}").into(),
                 );
@@ -68,7 +72,7 @@ pub(super) async fn serve(door: Arc<Door>, mut queue: mpsc::UnboundedReceiver<Ta
     }
 }
 
-async fn run(door: Arc<Door>, TableCommand { words, mut reply }: TableCommand) {
+async fn run(door: Arc<ServerState>, TableCommand { words, mut reply }: TableCommand) {
     let words: Vec<&[u8]> = words.iter().map(AsRef::as_ref).collect();
     let Some((name, args)) = words.split_first() else { return };
     let mut session = Session::for_console(&door);

@@ -5,77 +5,80 @@ use std::sync::Arc;
 use futures::future::LocalBoxFuture;
 use headcount_cluster::WallMs;
 use headcount_presence::core::State;
-use headcount_presence::door::{Answer, Edit, HomedCommand};
+use headcount_presence::internal::{AtomicCommand, AtomicReply, Edit};
 use rand::rngs::SmallRng;
 
-use super::Door;
-use super::error::Outcome;
-use super::replies::{Protocol, Replies};
+use super::ServerState;
+use super::error::RespResult;
+use super::replies::{Protocol, ReplyWriter};
 
 /// The arguments after the command name. Their number has been checked against the command's arity.
 pub(super) type Args<'a> = &'a [&'a [u8]];
 
-pub(super) type Read<'a> = Call<'a, &'a State>;
-pub(super) type Write<'a> = Call<'a, &'a mut State>;
+pub(super) type ReadContext<'a> = CommandContext<'a, &'a State>;
+pub(super) type WriteContext<'a> = CommandContext<'a, &'a mut State>;
 
-pub(super) struct Call<'a, S> {
+pub(super) struct CommandContext<'a, S> {
     /// The command's name in lower case.
     pub(super) name: &'static str,
     pub(super) state: S,
     /// The current time. For a read, it is zero while no key has an expiry.
     pub(super) now: WallMs,
-    pub(super) out: &'a mut Replies,
+    pub(super) out: &'a mut ReplyWriter,
     pub(super) rng: &'a mut SmallRng,
-    pub(super) door: &'a Arc<Door>,
-    pub(super) later: &'a mut Option<Later>,
+    pub(super) server: &'a Arc<ServerState>,
+    pub(super) deferred: &'a mut Option<Deferred>,
 }
 
 /// The deferred part of a command. It runs without the lock, and the client's next command waits for it.
-pub(super) struct Later {
-    pub(super) reply: LocalBoxFuture<'static, Outcome<Replies>>,
+pub(super) struct Deferred {
+    pub(super) reply: LocalBoxFuture<'static, RespResult<ReplyWriter>>,
     /// Whether it is the only command of a transaction.
     pub(super) is_in_array: bool,
     /// Whether `CLIENT REPLY` suppresses its reply.
     pub(super) is_muted: bool,
 }
 
-impl Later {
+impl Deferred {
     pub(super) fn new(
-        door: &Arc<Door>,
+        server: &Arc<ServerState>,
         protocol: Protocol,
-        rest: impl AsyncFnOnce(&Door, &mut Replies) -> Outcome + 'static,
+        continuation: impl AsyncFnOnce(&ServerState, &mut ReplyWriter) -> RespResult + 'static,
     ) -> Self {
-        let door = Arc::clone(door);
+        let server = Arc::clone(server);
         let reply = async move {
-            let mut out = Replies::new(protocol);
-            rest(&door, &mut out).await.map(|()| out)
+            let mut out = ReplyWriter::new(protocol);
+            continuation(&server, &mut out).await.map(|()| out)
         };
         Self { reply: Box::pin(reply), is_in_array: false, is_muted: false }
     }
 }
 
-impl Write<'_> {
+impl WriteContext<'_> {
     #[allow(clippy::unnecessary_wraps)] // it ends a command
-    pub(super) fn later(self, rest: impl AsyncFnOnce(&Door, &mut Replies) -> Outcome + 'static) -> Outcome {
-        *self.later = Some(Later::new(self.door, self.out.protocol, rest));
+    pub(super) fn deferred(
+        self,
+        continuation: impl AsyncFnOnce(&ServerState, &mut ReplyWriter) -> RespResult + 'static,
+    ) -> RespResult {
+        *self.deferred = Some(Deferred::new(self.server, self.out.protocol, continuation));
         Ok(())
     }
 
     /// Executes a command on the key's home node, immediately if that is this node.
     #[inline]
-    pub(super) fn at_home(
+    pub(super) fn execute_atomic(
         self,
-        command: HomedCommand,
-        reply: impl FnOnce(&mut Replies, Answer) -> Outcome + 'static,
-    ) -> Outcome {
-        match self.state.answer_at_once(&command, self.now)? {
-            Some(answer) => reply(self.out, answer),
-            None => self.later(async move |door, out| reply(out, door.presence.at_home(command).await?)),
+        command: AtomicCommand,
+        reply: impl FnOnce(&mut ReplyWriter, AtomicReply) -> RespResult + 'static,
+    ) -> RespResult {
+        match self.state.try_reply_locally(&command, self.now)? {
+            Some(result) => reply(self.out, result),
+            None => self.deferred(async move |server, out| reply(out, server.presence.execute_atomic(command).await?)),
         }
     }
 
     /// Executes an edit on the home node, and replies with its result.
-    pub(super) fn edit(self, key: &[u8], edit: Edit) -> Outcome {
-        self.at_home(HomedCommand::Edit { key: key.into(), edit }, Replies::put)
+    pub(super) fn edit(self, key: &[u8], edit: Edit) -> RespResult {
+        self.execute_atomic(AtomicCommand::Edit { key: key.into(), edit }, ReplyWriter::put)
     }
 }

@@ -5,15 +5,15 @@ use std::borrow::Cow;
 use headcount_presence::Error;
 
 /// The result of a command. A successful reply is written to the [`Replies`](super::replies::Replies).
-pub(super) type Outcome<T = ()> = Result<T, Refusal>;
+pub(super) type RespResult<T = ()> = Result<T, ErrorReply>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Refusal(pub(super) Cow<'static, str>);
+pub(super) struct ErrorReply(pub(super) Cow<'static, str>);
 
-impl Refusal {
+impl ErrorReply {
     pub(super) const SYNTAX: Self = Self(Cow::Borrowed("ERR syntax error"));
 
-    pub(super) fn arity(command: &str) -> Self {
+    pub(super) fn wrong_arity(command: &str) -> Self {
         Error::WrongArity { command: command.to_owned() }.into()
     }
 
@@ -22,8 +22,8 @@ impl Refusal {
             .into()
     }
 
-    pub(super) fn subcommand(command: &str, given: &[u8], known: &str) -> Self {
-        let given = shown(given);
+    pub(super) fn unknown_subcommand(command: &str, given: &[u8], known: &str) -> Self {
+        let given = excerpt(given);
         format!(
             "ERR unknown subcommand or wrong number of arguments for '{given}'. headcount supports {command} {known}"
         )
@@ -31,25 +31,25 @@ impl Refusal {
     }
 }
 
-impl From<Error> for Refusal {
+impl From<Error> for ErrorReply {
     fn from(error: Error) -> Self {
         error.to_string().into()
     }
 }
 
-impl From<String> for Refusal {
-    fn from(words: String) -> Self {
-        Self(words.into())
+impl From<String> for ErrorReply {
+    fn from(message: String) -> Self {
+        Self(message.into())
     }
 }
 
-impl From<&'static str> for Refusal {
-    fn from(words: &'static str) -> Self {
-        Self(words.into())
+impl From<&'static str> for ErrorReply {
+    fn from(message: &'static str) -> Self {
+        Self(message.into())
     }
 }
 
 /// The first 128 bytes of an argument, for use in an error message.
-pub(super) fn shown(word: &[u8]) -> Cow<'_, str> {
-    String::from_utf8_lossy(&word[..word.len().min(128)])
+pub(super) fn excerpt(arg: &[u8]) -> Cow<'_, str> {
+    String::from_utf8_lossy(&arg[..arg.len().min(128)])
 }

@@ -10,32 +10,32 @@ use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::clients::Client;
-use super::error::{Refusal, shown};
+use super::error::{ErrorReply, excerpt};
 
 /// The maximum number of error kinds that a node logs in its lifetime.
 const MAX_KINDS: usize = 256;
 
 /// What follows this in an error quotes arguments, which may be secret.
-pub(super) const BEFORE_ARGUMENTS: &str = ", with args beginning with: ";
+pub(super) const ARGS_SEPARATOR: &str = ", with args beginning with: ";
 
-pub(super) struct RefusalLog {
+pub(super) struct ErrorLog {
     node: NodeId,
     /// Hashes of the error kinds already logged.
     kinds: Mutex<BTreeSet<u64>>,
 }
 
-impl RefusalLog {
+impl ErrorLog {
     pub(super) fn new(node: NodeId) -> Self {
         Self { node, kinds: Mutex::default() }
     }
 
     /// Logs an error reply if it is the first of its kind.
-    pub(super) fn record(&self, client: &Client, command: &[u8], Refusal(error): &Refusal) {
-        let error = error.split(BEFORE_ARGUMENTS).next().unwrap_or_default();
+    pub(super) fn record(&self, client: &Client, command: &[u8], ErrorReply(error): &ErrorReply) {
+        let error = error.split(ARGS_SEPARATOR).next().unwrap_or_default();
         let Some(kinds) = self.insert(error) else { return };
         let (node, client) = (&self.node, client.describe());
         let printable = |text: &str| text.replace(char::is_control, " ");
-        let (command, error) = (printable(&shown(command).to_uppercase()), printable(error));
+        let (command, error) = (printable(&excerpt(command).to_uppercase()), printable(error));
         tracing::warn!(%node, "a Redis command was refused: {command} from the client {client} got \"{error}\". \
             Further errors of this kind are only counted, in `resp_refused`");
         if kinds == MAX_KINDS {

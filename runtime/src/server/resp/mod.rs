@@ -42,10 +42,10 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use self::auth::Users;
-use self::clients::{Clients, End};
-use self::error_log::RefusalLog;
-use self::listener::Entrance;
-use self::sorted_index::Orders;
+use self::clients::{ClientRegistry, DisconnectReason};
+use self::error_log::ErrorLog;
+use self::listener::RespListener;
+use self::sorted_index::SortedIndexes;
 use crate::config::{Config, RespConfig};
 use crate::node::{FINISH_DEADLINE, FLUSH_INTERVAL, Node, NodeError};
 
@@ -53,24 +53,24 @@ use crate::node::{FINISH_DEADLINE, FLUSH_INTERVAL, Node, NodeError};
 const REDIS_VERSION: &str = "7.2.0";
 
 /// The timeout for authentication, and for a client that reads nothing while its output buffer is full.
-const PATIENCE: Duration = Duration::from_secs(10);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The server state shared by all connections of a node.
-struct Door {
+struct ServerState {
     node: Node,
     presence: ClusterPresence,
     cluster: String,
     settings: RespConfig,
     limits: Limits,
     users: Users,
-    clients: Clients,
-    orders: Orders,
-    refusals: RefusalLog,
-    opened: Instant,
-    is_parting: AtomicBool,
+    clients: ClientRegistry,
+    indexes: SortedIndexes,
+    error_log: ErrorLog,
+    started_at: Instant,
+    is_leaving: AtomicBool,
 }
 
-impl Door {
+impl ServerState {
     fn new(node: &Node, config: &Config) -> Self {
         Self {
             node: node.clone(),
@@ -79,23 +79,23 @@ impl Door {
             settings: config.resp.clone(),
             limits: config.presence_limits(),
             users: Users::new(&config.resp),
-            clients: Clients::default(),
-            orders: Orders::default(),
-            refusals: RefusalLog::new(node.me().node),
-            opened: Instant::now(),
-            is_parting: AtomicBool::new(false),
+            clients: ClientRegistry::default(),
+            indexes: SortedIndexes::default(),
+            error_log: ErrorLog::new(node.me().node),
+            started_at: Instant::now(),
+            is_leaving: AtomicBool::new(false),
         }
     }
 
     /// Counts a connection that the node rejected or closed, and logs it if the count is a power of two.
-    fn note_dropped(&self, client: &str, why: &str) {
+    fn record_dropped(&self, client: &str, reason: &str) {
         let count = self.node.resp.dropped.fetch_add(1, Ordering::Relaxed) + 1;
         if count.is_power_of_two() {
-            tracing::warn!(node = %self.node.me().node, count, "a Redis client was disconnected: {client} {why}");
+            tracing::warn!(node = %self.node.me().node, count, "a Redis client was disconnected: {client} {reason}");
         }
     }
 
-    fn note_wrong_login(&self, client: &str) {
+    fn record_failed_login(&self, client: &str) {
         let count = self.node.resp.wrong_logins.fetch_add(1, Ordering::Relaxed) + 1;
         if count.is_power_of_two() {
             let node = self.node.me().node;
@@ -105,42 +105,42 @@ impl Door {
 }
 
 /// The running server. Dropping it closes all connections immediately.
-pub(crate) struct OpenDoor {
-    door: Arc<Door>,
+pub(crate) struct RespServer {
+    state: Arc<ServerState>,
     tasks: JoinSet<()>,
     /// Not among `tasks`, because remote consoles are still served while the node leaves.
     _console: JoinSet<()>,
-    _threads: DropGuard,
+    _workers: DropGuard,
 }
 
-impl OpenDoor {
+impl RespServer {
     /// Starts serving the console, and Redis clients if the settings enable that. Must be called on the node's thread.
-    pub(crate) fn open(node: &Node, config: &Config) -> Result<Self, NodeError> {
-        let (door, ended) = (Arc::new(Door::new(node, config)), CancellationToken::new());
-        let (mut tasks, ordered) = (JoinSet::new(), Arc::clone(&door));
-        if config.resp.is_on() {
-            tasks.spawn_local(Entrance::bind(Arc::clone(&door), &config.resp_addrs()?, ended.clone())?.admit());
+    pub(crate) fn start(node: &Node, config: &Config) -> Result<Self, NodeError> {
+        let (state, shutdown) = (Arc::new(ServerState::new(node, config)), CancellationToken::new());
+        let (mut tasks, for_eviction) = (JoinSet::new(), Arc::clone(&state));
+        if config.resp.is_enabled() {
+            tasks.spawn_local(RespListener::bind(Arc::clone(&state), &config.resp_addrs()?, shutdown.clone())?.run());
         }
-        tasks.spawn_local(async move { ordered.orders.drop_unused().await });
+        tasks.spawn_local(async move { for_eviction.indexes.evict_idle().await });
         let (commands, queue) = mpsc::unbounded_channel();
         node.resp.console.get_or_init(|| commands);
         let mut console = JoinSet::new();
-        console.spawn_local(console::serve(Arc::clone(&door), queue, ended.clone()));
-        Ok(Self { door, tasks, _console: console, _threads: ended.drop_guard() })
+        console.spawn_local(console::serve(Arc::clone(&state), queue, shutdown.clone()));
+        Ok(Self { state, tasks, _console: console, _workers: shutdown.drop_guard() })
     }
 
     /// Stops accepting clients, and closes each connection once it has answered the requests already received.
-    pub(crate) async fn part(&mut self) {
-        self.door.is_parting.store(true, Ordering::Relaxed);
+    pub(crate) async fn shutdown(&mut self) {
+        self.state.is_leaving.store(true, Ordering::Relaxed);
         self.tasks.shutdown().await;
-        for client in self.door.clients.all() {
-            client.end(End::Parting);
+        for client in self.state.clients.all() {
+            client.close(DisconnectReason::Leaving);
         }
-        let parted = async {
-            while self.door.clients.count() > 0 {
+        let drained = async {
+            while self.state.clients.count() > 0 {
                 tokio::time::sleep(FLUSH_INTERVAL).await;
             }
         };
-        let _ = timeout(FINISH_DEADLINE / 2, parted).await;
+        let _ = timeout(FINISH_DEADLINE / 2, drained).await;
     }
 }

@@ -8,14 +8,14 @@ use bytes::{Buf as _, Bytes};
 pub(super) const LARGE_BYTES: usize = 64 * 1024;
 
 #[derive(Debug, Default)]
-pub(super) struct Output {
+pub(super) struct OutputBuffer {
     chunks: VecDeque<Bytes>,
     chunk_bytes: usize,
     /// The buffer currently being filled, which is sent after the chunks.
     pub(super) tail: Vec<u8>,
 }
 
-impl Output {
+impl OutputBuffer {
     pub(super) fn len(&self) -> usize {
         self.chunk_bytes + self.tail.len()
     }
@@ -24,13 +24,13 @@ impl Output {
         self.len() == 0
     }
 
-    pub(super) fn share(&mut self, piece: &Bytes) {
-        if piece.len() < LARGE_BYTES {
-            return self.tail.extend_from_slice(piece);
+    pub(super) fn push_shared(&mut self, data: &Bytes) {
+        if data.len() < LARGE_BYTES {
+            return self.tail.extend_from_slice(data);
         }
-        self.seal();
-        self.chunk_bytes += piece.len();
-        self.chunks.push_back(piece.clone());
+        self.freeze_tail();
+        self.chunk_bytes += data.len();
+        self.chunks.push_back(data.clone());
     }
 
     /// Moves all bytes from `other` to the end of this buffer.
@@ -38,7 +38,7 @@ impl Output {
         if self.is_empty() {
             return std::mem::swap(self, other);
         }
-        other.chunks.drain(..).for_each(|chunk| self.share(&chunk));
+        other.chunks.drain(..).for_each(|chunk| self.push_shared(&chunk));
         other.chunk_bytes = 0;
         self.tail.extend_from_slice(&other.tail);
         other.clear_tail();
@@ -52,7 +52,7 @@ impl Output {
     /// Consumes `sent` bytes of the [front](Self::front).
     pub(super) fn advance(&mut self, sent: usize) {
         if self.chunks.is_empty() && sent < self.tail.len() {
-            self.seal();
+            self.freeze_tail();
         }
         let Some(chunk) = self.chunks.front_mut() else { return self.clear_tail() };
         chunk.advance(sent);
@@ -69,7 +69,7 @@ impl Output {
         pieces.concat()
     }
 
-    fn seal(&mut self) {
+    fn freeze_tail(&mut self) {
         if !self.tail.is_empty() {
             self.chunk_bytes += self.tail.len();
             self.chunks.push_back(std::mem::take(&mut self.tail).into());

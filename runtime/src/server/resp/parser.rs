@@ -8,7 +8,7 @@ use std::ops::Range;
 
 use smallvec::SmallVec;
 
-use super::error::Refusal;
+use super::error::ErrorReply;
 use super::output::LARGE_BYTES;
 use crate::server::tokenizer;
 
@@ -19,147 +19,151 @@ const MAX_LINE_BYTES: usize = 64 * 1024;
 const MAX_DIGITS: usize = 18;
 
 /// The minimum free buffer space for a read.
-const READ_BYTES: usize = 2048;
+const MIN_READ_BYTES: usize = 2048;
 
 /// The command name and arguments of one request.
-pub(super) type Words<'a> = SmallVec<[&'a [u8]; 8]>;
+pub(super) type Argv<'a> = SmallVec<[&'a [u8]; 8]>;
 
 /// Limits on a client's input.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Bounds {
+pub(super) struct ParseLimits {
     /// The maximum number of requests parsed ahead.
     pub(super) requests: usize,
-    pub(super) words: usize,
+    pub(super) args: usize,
     pub(super) bytes: usize,
     /// How an error message describes these limits.
-    pub(super) name: &'static str,
+    pub(super) description: &'static str,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Requests {
-    bytes: Vec<u8>,
+pub(super) struct RequestParser {
+    buffer: Vec<u8>,
     /// The offset of the request being parsed.
-    begun: usize,
+    request_start: usize,
     /// The offset of its next argument.
-    at: usize,
+    cursor: usize,
     /// The number of arguments that it still lacks.
-    missing: usize,
+    missing_args: usize,
     /// The number of bytes of an inline command already searched for a line break.
     searched: usize,
-    words: Vec<Range<usize>>,
+    args: Vec<Range<usize>>,
     /// The range in `args` of each complete request.
-    whole: VecDeque<Range<usize>>,
+    complete: VecDeque<Range<usize>>,
     /// The index in `args` at which the request being parsed begins.
-    first_word: usize,
+    first_arg: usize,
     /// A protocol error that follows the complete requests. Nothing after it can be parsed.
-    malformed: Option<Refusal>,
+    malformed: Option<ErrorReply>,
 }
 
-impl Requests {
+impl RequestParser {
     /// The buffer to append to, with room for a read.
-    pub(super) fn room(&mut self) -> &mut Vec<u8> {
-        let was_full = self.bytes.len() == self.bytes.capacity();
-        if self.whole.is_empty() {
-            self.drop_done();
+    pub(super) fn read_buffer(&mut self) -> &mut Vec<u8> {
+        let was_full = self.buffer.len() == self.buffer.capacity();
+        if self.complete.is_empty() {
+            self.compact();
         }
-        let room = if was_full { (2 * self.bytes.capacity()).clamp(READ_BYTES, LARGE_BYTES) } else { READ_BYTES };
-        self.bytes.reserve(room);
-        &mut self.bytes
+        let additional =
+            if was_full { (2 * self.buffer.capacity()).clamp(MIN_READ_BYTES, LARGE_BYTES) } else { MIN_READ_BYTES };
+        self.buffer.reserve(additional);
+        &mut self.buffer
     }
 
     /// The number of buffered bytes after the parsed requests.
     pub(super) fn backlog(&self) -> usize {
-        self.bytes.len() - self.begun
+        self.buffer.len() - self.request_start
     }
 
-    pub(super) fn has_whole(&self) -> bool {
-        !self.whole.is_empty()
+    pub(super) fn has_request(&self) -> bool {
+        !self.complete.is_empty()
     }
 
     /// The next complete request.
     #[inline]
-    pub(super) fn front(&self) -> Option<Words<'_>> {
-        Some(self.words[self.whole.front()?.clone()].iter().map(|word| &self.bytes[word.clone()]).collect())
+    pub(super) fn front(&self) -> Option<Argv<'_>> {
+        Some(self.args[self.complete.front()?.clone()].iter().map(|arg| &self.buffer[arg.clone()]).collect())
     }
 
     #[inline]
     pub(super) fn pop(&mut self) {
-        self.whole.pop_front();
+        self.complete.pop_front();
     }
 
     /// Parses more requests, once the previous ones have been consumed.
     ///
     /// # Errors
     /// If the input violates the protocol or exceeds `limits`.
-    pub(super) fn parse(&mut self, bounds: Bounds) -> Result<(), Refusal> {
-        if self.has_whole() {
+    pub(super) fn parse(&mut self, limits: ParseLimits) -> Result<(), ErrorReply> {
+        if self.has_request() {
             return Ok(());
         }
-        self.drop_done();
-        while self.malformed.is_none() && self.whole.len() < bounds.requests {
-            match self.parse_one(bounds) {
+        self.compact();
+        while self.malformed.is_none() && self.complete.len() < limits.requests {
+            match self.parse_one(limits) {
                 Ok(true) => self.end_request(),
                 Ok(false) => break,
-                Err(why) => self.malformed = Some(format!("ERR Protocol error: {why}").into()),
+                Err(reason) => self.malformed = Some(format!("ERR Protocol error: {reason}").into()),
             }
         }
-        self.malformed.clone().filter(|_| !self.has_whole()).map_or(Ok(()), Err)
+        self.malformed.clone().filter(|_| !self.has_request()).map_or(Ok(()), Err)
     }
 
     fn end_request(&mut self) {
-        if self.words.len() > self.first_word {
-            self.whole.push_back(self.first_word..self.words.len());
+        if self.args.len() > self.first_arg {
+            self.complete.push_back(self.first_arg..self.args.len());
         }
-        (self.first_word, self.begun) = (self.words.len(), self.at);
+        (self.first_arg, self.request_start) = (self.args.len(), self.cursor);
     }
 
     /// Continues parsing a request. Returns whether it is complete.
-    fn parse_one(&mut self, bounds: Bounds) -> Result<bool, String> {
-        if self.missing == 0 {
-            match self.bytes.get(self.at) {
+    fn parse_one(&mut self, limits: ParseLimits) -> Result<bool, String> {
+        if self.missing_args == 0 {
+            match self.buffer.get(self.cursor) {
                 None => return Ok(false),
                 Some(b'*') => {}
-                Some(_) => return self.parse_line(),
+                Some(_) => return self.parse_inline(),
             }
-            let Some((count, after)) = self.length().map_err(|()| "invalid multibulk length")? else {
+            let Some((count, after)) = self.parse_length().map_err(|()| "invalid multibulk length")? else {
                 return Ok(false);
             };
             // Redis ignores an array with a zero or negative length.
-            self.missing = usize::try_from(count).unwrap_or(0);
-            if self.missing > bounds.words {
-                return Err(format!("invalid multibulk length: at most {} arguments {}", bounds.words, bounds.name));
+            self.missing_args = usize::try_from(count).unwrap_or(0);
+            if self.missing_args > limits.args {
+                return Err(format!(
+                    "invalid multibulk length: at most {} arguments {}",
+                    limits.args, limits.description
+                ));
             }
-            self.at = after;
+            self.cursor = after;
         }
-        while self.missing > 0 {
-            match self.bytes.get(self.at) {
+        while self.missing_args > 0 {
+            match self.buffer.get(self.cursor) {
                 None => return Ok(false),
                 Some(b'$') => {}
                 Some(other) => return Err(format!("expected '$', got '{}'", other.escape_ascii())),
             }
-            let Some((len, from)) = self.length().map_err(|()| "invalid bulk length")? else { return Ok(false) };
+            let Some((len, from)) = self.parse_length().map_err(|()| "invalid bulk length")? else { return Ok(false) };
             let to = from.saturating_add(usize::try_from(len).map_err(|_| "invalid bulk length")?);
-            if to - self.begun > bounds.bytes {
-                return Err(format!("invalid bulk length: at most {} bytes {}", bounds.bytes, bounds.name));
+            if to - self.request_start > limits.bytes {
+                return Err(format!("invalid bulk length: at most {} bytes {}", limits.bytes, limits.description));
             }
-            match self.bytes.get(to..to + 2) {
+            match self.buffer.get(to..to + 2) {
                 None => return Ok(false),
-                Some(b"\r\n") => self.words.push(from..to),
+                Some(b"\r\n") => self.args.push(from..to),
                 Some(_) => return Err("a bulk string is longer than its declared length".to_owned()),
             }
-            self.at = to + 2;
-            self.missing -= 1;
+            self.cursor = to + 2;
+            self.missing_args -= 1;
         }
         Ok(true)
     }
 
     /// Parses the number after the next `*` or `$`. Returns it and the end of its line.
     #[inline]
-    fn length(&self) -> Result<Option<(i64, usize)>, ()> {
-        let is_negative = self.bytes.get(self.at + 1) == Some(&b'-');
-        let (first, mut number) = (self.at + 1 + usize::from(is_negative), 0);
-        for (digits, byte) in self.bytes[first..].iter().enumerate() {
-            match (byte, self.bytes.get(first + digits + 1)) {
+    fn parse_length(&self) -> Result<Option<(i64, usize)>, ()> {
+        let is_negative = self.buffer.get(self.cursor + 1) == Some(&b'-');
+        let (first, mut number) = (self.cursor + 1 + usize::from(is_negative), 0);
+        for (digits, byte) in self.buffer[first..].iter().enumerate() {
+            match (byte, self.buffer.get(first + digits + 1)) {
                 (b'0'..=b'9', _) if digits < MAX_DIGITS => number = number * 10 + i64::from(byte - b'0'),
                 (b'\r', None) => break,
                 (b'\r', Some(b'\n')) if digits > 0 => {
@@ -172,8 +176,8 @@ impl Requests {
     }
 
     /// Parses an inline command. Unquoting never lengthens the arguments, so they overwrite the line in place.
-    fn parse_line(&mut self) -> Result<bool, String> {
-        let rest = &self.bytes[self.at..];
+    fn parse_inline(&mut self) -> Result<bool, String> {
+        let rest = &self.buffer[self.cursor..];
         let found = rest[self.searched..].iter().position(|byte| *byte == b'\n');
         self.searched = found.map_or(rest.len(), |found| self.searched + found);
         if self.searched > MAX_LINE_BYTES {
@@ -182,29 +186,29 @@ impl Requests {
         if found.is_none() {
             return Ok(false);
         }
-        let (len, mut to) = (std::mem::take(&mut self.searched), self.at);
-        for word in tokenizer::split(&rest[..len]).map_err(|_| "unbalanced quotes in request")? {
-            let place = to..to + word.len();
-            to = place.end;
-            self.bytes[place.clone()].copy_from_slice(&word);
-            self.words.push(place);
+        let (len, mut to) = (std::mem::take(&mut self.searched), self.cursor);
+        for arg in tokenizer::split(&rest[..len]).map_err(|_| "unbalanced quotes in request")? {
+            let range = to..to + arg.len();
+            to = range.end;
+            self.buffer[range.clone()].copy_from_slice(&arg);
+            self.args.push(range);
         }
-        self.at += len + 1;
+        self.cursor += len + 1;
         Ok(true)
     }
 
     /// Removes executed requests from the buffer, once doing so moves no more bytes than it frees.
-    fn drop_done(&mut self) {
-        self.words.drain(..std::mem::take(&mut self.first_word));
-        if self.begun == 0 || self.begun < self.backlog() {
+    fn compact(&mut self) {
+        self.args.drain(..std::mem::take(&mut self.first_arg));
+        if self.request_start == 0 || self.request_start < self.backlog() {
             return;
         }
-        let done = std::mem::take(&mut self.begun);
-        self.bytes.drain(..done);
-        self.at -= done;
-        self.words.iter_mut().for_each(|word| *word = word.start - done..word.end - done);
-        if self.bytes.is_empty() && self.bytes.capacity() > 2 * LARGE_BYTES {
-            (self.bytes, self.words) = Default::default();
+        let consumed = std::mem::take(&mut self.request_start);
+        self.buffer.drain(..consumed);
+        self.cursor -= consumed;
+        self.args.iter_mut().for_each(|arg| *arg = arg.start - consumed..arg.end - consumed);
+        if self.buffer.is_empty() && self.buffer.capacity() > 2 * LARGE_BYTES {
+            (self.buffer, self.args) = Default::default();
         }
     }
 }

@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use headcount_presence::door::{Answer, Blob};
+use headcount_presence::internal::{AtomicReply, Blob};
 
-use super::error::{Outcome, Refusal};
-use super::output::Output;
+use super::error::{ErrorReply, RespResult};
+use super::output::OutputBuffer;
 
 /// The maximum size to which a reply may grow the output. A short command can request one large value ten thousand
 /// times.
@@ -20,20 +20,20 @@ pub(super) enum Protocol {
 }
 
 impl Protocol {
-    pub(super) fn number(self) -> usize {
+    pub(super) fn version(self) -> usize {
         self as usize + 2
     }
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Replies {
+pub(super) struct ReplyWriter {
     pub(super) protocol: Protocol,
-    pub(super) output: Output,
+    pub(super) output: OutputBuffer,
 }
 
-impl Replies {
+impl ReplyWriter {
     pub(super) fn new(protocol: Protocol) -> Self {
-        Self { protocol, output: Output::default() }
+        Self { protocol, output: OutputBuffer::default() }
     }
 
     pub(super) fn is_resp3(&self) -> bool {
@@ -41,12 +41,12 @@ impl Replies {
     }
 
     #[inline]
-    pub(super) fn put(&mut self, reply: impl Reply) -> Outcome {
+    pub(super) fn put(&mut self, reply: impl ToResp) -> RespResult {
         reply.write(self)
     }
 
     /// Writes each item, without a header.
-    pub(super) fn each(&mut self, replies: impl IntoIterator<Item = impl Reply>) -> Outcome {
+    pub(super) fn put_all(&mut self, replies: impl IntoIterator<Item = impl ToResp>) -> RespResult {
         replies.into_iter().try_for_each(|reply| reply.write(self))
     }
 
@@ -67,13 +67,17 @@ impl Replies {
     }
 
     /// Writes alternating names and values, without a header.
-    pub(super) fn flat(&mut self, pairs: impl IntoIterator<Item = (impl Reply, impl Reply)>) -> Outcome {
+    pub(super) fn put_flat(&mut self, pairs: impl IntoIterator<Item = (impl ToResp, impl ToResp)>) -> RespResult {
         pairs.into_iter().try_for_each(|(name, value)| self.put(name).and_then(|()| self.put(value)))
     }
 
     /// Writes an array of pairs, which is flattened in RESP2.
-    pub(super) fn pairs(&mut self, pairs: impl ExactSizeIterator<Item = (impl Reply, impl Reply)>) -> Outcome {
-        if self.is_resp3() { self.array(pairs.len()).each(pairs) } else { self.array(2 * pairs.len()).flat(pairs) }
+    pub(super) fn put_pairs(&mut self, pairs: impl ExactSizeIterator<Item = (impl ToResp, impl ToResp)>) -> RespResult {
+        if self.is_resp3() {
+            self.array(pairs.len()).put_all(pairs)
+        } else {
+            self.array(2 * pairs.len()).put_flat(pairs)
+        }
     }
 
     /// The offset at which the next reply begins.
@@ -83,22 +87,22 @@ impl Replies {
 
     /// If the command failed, replaces everything written since `mark` with the error.
     #[inline]
-    pub(super) fn settle(&mut self, mark: usize, outcome: Outcome) {
-        if let Err(refusal) = outcome {
+    pub(super) fn finish(&mut self, mark: usize, result: RespResult) {
+        if let Err(error) = result {
             self.output.tail.truncate(mark);
-            self.error(&refusal);
+            self.error(&error);
         }
     }
 
     /// Writes an error. The message may quote client input, so line breaks are replaced with spaces.
-    pub(super) fn error(&mut self, Refusal(words): &Refusal) {
+    pub(super) fn error(&mut self, ErrorReply(message): &ErrorReply) {
         self.output.tail.push(b'-');
-        self.output.tail.extend(words.bytes().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }));
+        self.output.tail.extend(message.bytes().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte }));
         self.raw(b"\r\n");
     }
 
     #[inline]
-    fn check_room(&self, bytes: usize) -> Outcome {
+    fn check_size(&self, bytes: usize) -> RespResult {
         if self.output.len() + bytes > MAX_REPLY_BYTES {
             return Err("ERR the reply is over the limit of 512 MiB; request less at a time".into());
         }
@@ -119,29 +123,29 @@ impl Replies {
 }
 
 /// A value that can be encoded as a reply.
-pub(super) trait Reply {
-    fn write(self, out: &mut Replies) -> Outcome;
+pub(super) trait ToResp {
+    fn write(self, out: &mut ReplyWriter) -> RespResult;
 }
 
 /// A simple string, such as `PONG`.
-pub(super) struct Status(pub(super) &'static str);
+pub(super) struct SimpleString(pub(super) &'static str);
 
 /// The null reply of a command that otherwise returns an array.
-pub(super) struct NoArray;
+pub(super) struct NullArray;
 
 /// An integer score, in a position where Redis returns a double.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Score(pub(super) i64);
 
 /// Human-readable text.
-pub(super) struct Text(pub(super) String);
+pub(super) struct VerbatimText(pub(super) String);
 
 /// Implements `ToResp` for small values that need no size check.
 macro_rules! short {
     ($($type:ty: |$reply:pat_param, $out:ident| $write:expr;)*) => {$(
-        impl Reply for $type {
+        impl ToResp for $type {
             #[inline]
-            fn write(self, $out: &mut Replies) -> Outcome {
+            fn write(self, $out: &mut ReplyWriter) -> RespResult {
                 let $reply = self;
                 $write;
                 Ok(())
@@ -152,17 +156,17 @@ macro_rules! short {
 
 short! {
     (): |(), out| out.raw(b"+OK\r\n");
-    Status: |Status(word), out| out.raw(b"+").raw(word.as_bytes()).raw(b"\r\n");
+    SimpleString: |SimpleString(word), out| out.raw(b"+").raw(word.as_bytes()).raw(b"\r\n");
     i64: |number, out| out.line(b':', number);
     usize: |number, out| out.line(b':', number);
     bool: |yes, out| out.raw(if yes { b":1\r\n" } else { b":0\r\n" });
-    NoArray: |NoArray, out| out.raw(if out.is_resp3() { b"_\r\n" } else { b"*-1\r\n" });
+    NullArray: |NullArray, out| out.raw(if out.is_resp3() { b"_\r\n" } else { b"*-1\r\n" });
 }
 
-impl Reply for &[u8] {
+impl ToResp for &[u8] {
     #[inline]
-    fn write(self, out: &mut Replies) -> Outcome {
-        out.check_room(self.len())?;
+    fn write(self, out: &mut ReplyWriter) -> RespResult {
+        out.check_size(self.len())?;
         out.output.tail.reserve(self.len() + 16);
         out.line(b'$', self.len()).raw(self).raw(b"\r\n");
         Ok(())
@@ -171,9 +175,9 @@ impl Reply for &[u8] {
 
 macro_rules! bulk {
     ($($type:ty),*) => {$(
-        impl Reply for $type {
+        impl ToResp for $type {
             #[inline]
-            fn write(self, out: &mut Replies) -> Outcome {
+            fn write(self, out: &mut ReplyWriter) -> RespResult {
                 out.put(AsRef::<[u8]>::as_ref(&*self))
             }
         }
@@ -182,8 +186,8 @@ macro_rules! bulk {
 
 bulk!(&str, String, Cow<'_, [u8]>, Bytes, Blob);
 
-impl Reply for Score {
-    fn write(self, out: &mut Replies) -> Outcome {
+impl ToResp for Score {
+    fn write(self, out: &mut ReplyWriter) -> RespResult {
         if !out.is_resp3() {
             return out.put(itoa::Buffer::new().format(self.0));
         }
@@ -192,8 +196,8 @@ impl Reply for Score {
     }
 }
 
-impl Reply for Text {
-    fn write(self, out: &mut Replies) -> Outcome {
+impl ToResp for VerbatimText {
+    fn write(self, out: &mut ReplyWriter) -> RespResult {
         if !out.is_resp3() {
             return out.put(self.0);
         }
@@ -202,8 +206,8 @@ impl Reply for Text {
     }
 }
 
-impl Reply for Answer {
-    fn write(self, out: &mut Replies) -> Outcome {
+impl ToResp for AtomicReply {
+    fn write(self, out: &mut ReplyWriter) -> RespResult {
         match self {
             Self::Nil => out.put(None::<()>),
             Self::Value(value) => out.put(value),
@@ -213,9 +217,9 @@ impl Reply for Answer {
     }
 }
 
-impl<T: Reply> Reply for Option<T> {
+impl<T: ToResp> ToResp for Option<T> {
     #[inline]
-    fn write(self, out: &mut Replies) -> Outcome {
+    fn write(self, out: &mut ReplyWriter) -> RespResult {
         let Some(reply) = self else {
             out.raw(if out.is_resp3() { b"_\r\n" } else { b"$-1\r\n" });
             return Ok(());
@@ -224,15 +228,15 @@ impl<T: Reply> Reply for Option<T> {
     }
 }
 
-impl<T: Reply> Reply for Vec<T> {
-    fn write(self, out: &mut Replies) -> Outcome {
-        out.check_room(self.len())?;
-        out.array(self.len()).each(self)
+impl<T: ToResp> ToResp for Vec<T> {
+    fn write(self, out: &mut ReplyWriter) -> RespResult {
+        out.check_size(self.len())?;
+        out.array(self.len()).put_all(self)
     }
 }
 
-impl<A: Reply, B: Reply> Reply for (A, B) {
-    fn write(self, out: &mut Replies) -> Outcome {
-        out.array(2).flat([self])
+impl<A: ToResp, B: ToResp> ToResp for (A, B) {
+    fn write(self, out: &mut ReplyWriter) -> RespResult {
+        out.array(2).put_flat([self])
     }
 }

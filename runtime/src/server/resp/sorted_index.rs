@@ -11,60 +11,70 @@ use bytes::Bytes;
 use headcount_cluster::WallMs;
 use headcount_presence::ClusterPresence;
 use headcount_presence::core::State;
-use headcount_presence::integer::integer;
+use headcount_presence::integer::parse_integer;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::error::Outcome;
-use crate::game::leaderboard::{Follower, Order};
+use super::error::RespResult;
+use crate::game::leaderboard::{LiveIndex, SortedScores};
 
 /// Sets with at most this many members are not indexed.
-const SMALL: usize = 64;
+const MAX_UNINDEXED_MEMBERS: usize = 64;
 
-const UNUSED: Duration = Duration::from_mins(10);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(10);
 
 #[derive(Default)]
-pub(super) struct Orders(Mutex<BTreeMap<Bytes, (Follower, Instant)>>);
+pub(super) struct SortedIndexes(Mutex<BTreeMap<Bytes, (LiveIndex, Instant)>>);
 
-impl Orders {
+impl SortedIndexes {
     /// Maintains an index for the key if the set is large. Beyond `max_watches`, each command sorts the set instead.
-    pub(super) fn keep(&self, presence: &ClusterPresence, key: &[u8]) {
-        if let Some((_, used)) = self.0.lock().get_mut(key) {
-            *used = Instant::now();
+    pub(super) fn ensure_indexed(&self, presence: &ClusterPresence, key: &[u8]) {
+        if let Some((_, last_used)) = self.0.lock().get_mut(key) {
+            *last_used = Instant::now();
             return;
         }
-        if presence.shared().read(|state, now| state.hlen(key, now)).is_ok_and(|members| members > SMALL)
-            && let Ok(follower) = Follower::start(presence, key)
+        if presence
+            .shared()
+            .read(|state, now| state.hlen(key, now))
+            .is_ok_and(|members| members > MAX_UNINDEXED_MEMBERS)
+            && let Ok(follower) = LiveIndex::start(presence, key)
         {
-            let of_another_thread = self.0.lock().insert(Bytes::copy_from_slice(key), (follower, Instant::now()));
-            drop(of_another_thread);
+            let replaced = self.0.lock().insert(Bytes::copy_from_slice(key), (follower, Instant::now()));
+            drop(replaced);
         }
     }
 
     /// Reads a key's sorted order while the state lock is held.
-    pub(super) fn read<T>(&self, state: &State, key: &[u8], now: WallMs, read: impl Fn(&Order) -> T) -> Outcome<T> {
+    pub(super) fn read<T>(
+        &self,
+        state: &State,
+        key: &[u8],
+        now: WallMs,
+        read: impl Fn(&SortedScores) -> T,
+    ) -> RespResult<T> {
         let hash = state.hash(key, now)?;
         // A key can expire before its follower is notified.
-        let if_whole = |order: &Order| (order.len() == hash.len()).then(|| read(order));
-        if let Some(Some(kept)) = self.0.lock().get(key).and_then(|(follower, _)| follower.read_at_once(if_whole)) {
-            return Ok(kept);
+        let if_current = |index: &SortedScores| (index.len() == hash.len()).then(|| read(index));
+        if let Some(Some(result)) = self.0.lock().get(key).and_then(|(follower, _)| follower.try_read(if_current)) {
+            return Ok(result);
         }
-        let scored = hash.iter().map(|(member, value)| Ok((score_of(&value)?, member.into())));
-        Ok(read(&scored.collect::<Outcome<Order>>()?))
+        let scored = hash.iter().map(|(member, value)| Ok((parse_score(&value)?, member.into())));
+        Ok(read(&scored.collect::<RespResult<SortedScores>>()?))
     }
 
-    pub(super) async fn drop_unused(&self) {
+    pub(super) async fn evict_idle(&self) {
         loop {
-            sleep(UNUSED / 10).await;
-            let unused: Vec<_> = self.0.lock().extract_if(.., |_, (_, used)| used.elapsed() > UNUSED).collect();
+            sleep(IDLE_TIMEOUT / 10).await;
+            let unused: Vec<_> =
+                self.0.lock().extract_if(.., |_, (_, last_used)| last_used.elapsed() > IDLE_TIMEOUT).collect();
             drop(unused);
         }
     }
 }
 
 /// Parses a field's value as a score.
-pub(super) fn score_of(value: &[u8]) -> Outcome<i64> {
-    let wrong = "WRONGTYPE Operation against a key holding the wrong kind of value: a sorted set is a hash of \
+pub(super) fn parse_score(value: &[u8]) -> RespResult<i64> {
+    let message = "WRONGTYPE Operation against a key holding the wrong kind of value: a sorted set is a hash of \
         integers, and this hash has a non-integer value";
-    integer(value).map_err(|_| wrong.into())
+    parse_integer(value).map_err(|_| message.into())
 }

@@ -6,31 +6,31 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use headcount_presence::door::{Listener, SHARD_PREFIX, SubscriptionId};
-use headcount_presence::limits::SLICE_ROWS;
-use headcount_presence::pubsub::Kind;
+use headcount_presence::internal::{Listener, SHARD_PREFIX, SubscriptionId};
+use headcount_presence::limits::SLICE_ENTRIES;
+use headcount_presence::pubsub::SubscriptionKind;
 
-use super::Door;
+use super::ServerState;
 use super::clients::Client;
 use super::context::Args;
-use super::error::Outcome;
-use super::replies::Replies;
+use super::error::RespResult;
+use super::replies::ReplyWriter;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Sort {
+pub(super) enum ChannelKind {
     Channel,
     Pattern,
     Shard,
 }
 
 pub(super) struct Subscriptions {
-    door: Arc<Door>,
+    server: Arc<ServerState>,
     client: Arc<Client>,
-    /// Indexed by [`Sort`], then by the name that the client uses.
-    all: [BTreeMap<Box<[u8]>, SubscriptionId>; 3],
+    /// Indexed by [`ChannelKind`], then by the name that the client uses.
+    by_kind: [BTreeMap<Box<[u8]>, SubscriptionId>; 3],
 }
 
-impl Sort {
+impl ChannelKind {
     const ALL: [Self; 3] = [Self::Channel, Self::Pattern, Self::Shard];
 
     /// The internal topic name for a client's channel name.
@@ -39,7 +39,7 @@ impl Sort {
     }
 
     /// Rejects a channel name that would collide with a shard channel.
-    pub(super) fn check(self, name: &[u8]) -> Outcome {
+    pub(super) fn check(self, name: &[u8]) -> RespResult {
         if self == Self::Channel && name.starts_with(SHARD_PREFIX) {
             return Err(
                 "ERR channels that begin with a zero byte and \"shard:\" are reserved; choose another name".into()
@@ -48,12 +48,12 @@ impl Sort {
         Ok(())
     }
 
-    fn kind(self) -> Kind {
-        if self == Self::Pattern { Kind::Pattern } else { Kind::Topic }
+    fn subscription_kind(self) -> SubscriptionKind {
+        if self == Self::Pattern { SubscriptionKind::Pattern } else { SubscriptionKind::Topic }
     }
 
     /// The names of the subscribe and unsubscribe confirmations.
-    fn words(self) -> (&'static str, &'static str) {
+    fn reply_names(self) -> (&'static str, &'static str) {
         match self {
             Self::Channel => ("subscribe", "unsubscribe"),
             Self::Pattern => ("psubscribe", "punsubscribe"),
@@ -63,80 +63,81 @@ impl Sort {
 }
 
 impl Subscriptions {
-    pub(super) fn new(door: &Arc<Door>, client: &Arc<Client>) -> Self {
-        Self { door: Arc::clone(door), client: Arc::clone(client), all: Default::default() }
+    pub(super) fn new(server: &Arc<ServerState>, client: &Arc<Client>) -> Self {
+        Self { server: Arc::clone(server), client: Arc::clone(client), by_kind: Default::default() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.all.iter().all(BTreeMap::is_empty)
+        self.by_kind.iter().all(BTreeMap::is_empty)
     }
 
     /// Subscribes to all names or to none, and confirms each. Returns the version of the node's subscription set that
     /// peers must have received before the confirmations are sent.
-    pub(super) fn add(&mut self, sort: Sort, names: Args<'_>, out: &mut Replies) -> Outcome<u64> {
-        names.iter().try_for_each(|name| sort.check(name))?;
-        let is_new = |name: &&[u8]| !self.all[sort as usize].contains_key(*name);
+    pub(super) fn add(&mut self, kind: ChannelKind, names: Args<'_>, out: &mut ReplyWriter) -> RespResult<u64> {
+        names.iter().try_for_each(|name| kind.check(name))?;
+        let is_new = |name: &&[u8]| !self.by_kind[kind as usize].contains_key(*name);
         let new: BTreeSet<&[u8]> = names.iter().copied().filter(is_new).collect();
-        let topics: Vec<Cow<'_, [u8]>> = new.iter().map(|name| sort.topic(name)).collect();
+        let topics: Vec<Cow<'_, [u8]>> = new.iter().map(|name| kind.topic(name)).collect();
         let topics: Vec<&[u8]> = topics.iter().map(|topic| &**topic).collect();
         let listener: Arc<dyn Listener> = self.client.clone();
-        let (ids, version) = self.door.node.shared.on_topics(|state| state.listen(sort.kind(), &topics, &listener))?;
+        let (ids, version) =
+            self.server.node.shared.write_topics(|state| state.listen(kind.subscription_kind(), &topics, &listener))?;
         let mut ids: BTreeMap<&[u8], SubscriptionId> = new.into_iter().zip(ids).collect();
         for name in names {
-            self.all[sort as usize].extend(ids.remove(name).map(|id| ((*name).into(), id)));
-            confirm(out, sort.words().0, Some(name), self.count(sort));
+            self.by_kind[kind as usize].extend(ids.remove(name).map(|id| ((*name).into(), id)));
+            confirm(out, kind.reply_names().0, Some(name), self.count(kind));
         }
-        self.tell_counts();
+        self.update_client_info();
         Ok(version)
     }
 
     /// Unsubscribes from `names`, or from everything of this sort if it is empty. Each confirmation follows that
     /// subscription's last message.
-    pub(super) fn remove(&mut self, sort: Sort, names: Args<'_>, out: &mut Replies) {
-        let (mut count, of_sort) = (self.count(sort), &mut self.all[sort as usize]);
-        let ended: Vec<(Box<[u8]>, Option<SubscriptionId>)> = if names.is_empty() {
-            std::mem::take(of_sort).into_iter().map(|(name, id)| (name, Some(id))).collect()
+    pub(super) fn remove(&mut self, kind: ChannelKind, names: Args<'_>, out: &mut ReplyWriter) {
+        let (mut count, of_kind) = (self.count(kind), &mut self.by_kind[kind as usize]);
+        let removed: Vec<(Box<[u8]>, Option<SubscriptionId>)> = if names.is_empty() {
+            std::mem::take(of_kind).into_iter().map(|(name, id)| (name, Some(id))).collect()
         } else {
-            names.iter().map(|name| ((*name).into(), of_sort.remove(*name))).collect()
+            names.iter().map(|name| ((*name).into(), of_kind.remove(*name))).collect()
         };
-        self.end(sort, &ended.iter().filter_map(|(name, id)| Some((&**name, (*id)?))).collect::<Vec<_>>());
-        self.client.collect(out);
-        for (name, id) in &ended {
+        self.unregister(kind, &removed.iter().filter_map(|(name, id)| Some((&**name, (*id)?))).collect::<Vec<_>>());
+        self.client.drain_messages(out);
+        for (name, id) in &removed {
             count -= usize::from(id.is_some());
-            confirm(out, sort.words().1, Some(name), count);
+            confirm(out, kind.reply_names().1, Some(name), count);
         }
-        if ended.is_empty() {
-            confirm(out, sort.words().1, None, count);
+        if removed.is_empty() {
+            confirm(out, kind.reply_names().1, None, count);
         }
-        self.tell_counts();
+        self.update_client_info();
     }
 
     /// Ends all subscriptions without confirmations.
     pub(super) fn clear(&mut self) {
-        for (sort, all) in Sort::ALL.into_iter().zip(std::mem::take(&mut self.all)) {
-            self.end(sort, &all.iter().map(|(name, id)| (&**name, *id)).collect::<Vec<_>>());
+        for (kind, all) in ChannelKind::ALL.into_iter().zip(std::mem::take(&mut self.by_kind)) {
+            self.unregister(kind, &all.iter().map(|(name, id)| (&**name, *id)).collect::<Vec<_>>());
         }
-        self.tell_counts();
+        self.update_client_info();
     }
 
-    fn end(&self, sort: Sort, ended: &[(&[u8], SubscriptionId)]) {
-        for slice in ended.chunks(SLICE_ROWS) {
-            self.door.node.shared.write_in_turn(|state, _| {
-                for (name, id) in slice {
-                    state.unsubscribe(sort.kind(), &sort.topic(name), *id);
+    fn unregister(&self, kind: ChannelKind, removed: &[(&[u8], SubscriptionId)]) {
+        for batch in removed.chunks(SLICE_ENTRIES) {
+            self.server.node.shared.write_fair(|state, _| {
+                for (name, id) in batch {
+                    state.unsubscribe(kind.subscription_kind(), &kind.topic(name), *id);
                 }
             });
         }
     }
 
     /// As in Redis, shard channels are counted separately.
-    fn count(&self, sort: Sort) -> usize {
-        let [channels, patterns, shards] = &self.all;
-        if sort == Sort::Shard { shards.len() } else { channels.len() + patterns.len() }
+    fn count(&self, kind: ChannelKind) -> usize {
+        let [channels, patterns, shards] = &self.by_kind;
+        if kind == ChannelKind::Shard { shards.len() } else { channels.len() + patterns.len() }
     }
 
-    fn tell_counts(&self) {
-        self.client.about.lock().subscriptions = self.all.each_ref().map(BTreeMap::len);
+    fn update_client_info(&self) {
+        self.client.info.lock().subscriptions = self.by_kind.each_ref().map(BTreeMap::len);
     }
 }
 
@@ -146,8 +147,8 @@ impl Drop for Subscriptions {
     }
 }
 
-fn confirm(out: &mut Replies, word: &str, name: Option<&[u8]>, count: usize) {
+fn confirm(out: &mut ReplyWriter, action: &str, name: Option<&[u8]>, count: usize) {
     let mark = out.mark();
-    let outcome = out.push(3).put(word).and_then(|()| out.flat([(name, count)]));
-    out.settle(mark, outcome);
+    let result = out.push(3).put(action).and_then(|()| out.put_flat([(name, count)]));
+    out.finish(mark, result);
 }

@@ -1,16 +1,16 @@
 //! Checker tests: each checker accepts a real history and rejects falsified copies of it.
 
-mod answers;
-mod durability;
+mod acknowledged_writes;
+mod atomic_commands;
 mod loads;
 mod messages;
-mod out_of_reach;
 mod outcomes;
 mod ownership;
+mod plans;
 mod replication;
-mod rest;
+mod resources;
 mod time;
-mod told;
+mod unreachable_nodes;
 mod visibility;
 
 use std::sync::OnceLock;
@@ -20,29 +20,34 @@ use headcount::Error::{Closed, OutcomeUnknown};
 use headcount::{Event, MemberState, Reply};
 use headcount_cluster::Origin;
 
-use self::told::{Told, plan, plan_of_a_leave};
+use self::plans::{PlanBuilder, leave_plan, plan};
 use super::stability::Stability;
 use super::*;
 use crate::core::CoreWorld;
-use crate::history::{Asked, BEFORE_THE_END_MS, End, Keys, Readied, Sample, Seen, Shown, Vector};
-use crate::plan::{self, Ask, Fault, HomeRequires, Plan, Step, Via};
+use crate::history::{
+    FINAL_SAMPLE_LEAD_MS, KeyContents, Keys, NodeSample, ProcessEnd, ReadyRecord, RequestRecord, Sample, Vector,
+};
+use crate::plan::{self, ClientRequest, Fault, HandleKind, HomeRequires, Plan, Step};
 use crate::play::play;
 
 /// The real history.
-fn truth() -> History {
-    static TRUTH: OnceLock<History> = OnceLock::new();
-    TRUTH.get_or_init(|| play(&plan(), &mut CoreWorld::of(&plan()))).clone()
+fn real_history() -> History {
+    static HISTORY: OnceLock<History> = OnceLock::new();
+    HISTORY.get_or_init(|| play(&plan(), &mut CoreWorld::of(&plan()))).clone()
 }
 
-/// Asserts that a checker accepts the real history, and rejects it after `lie` with a message that contains `words`.
-fn rejects(check: fn(&History) -> Verdict, words: &str, lie: impl FnOnce(&mut History)) {
-    let mut history = truth();
+/// Asserts that a checker accepts the real history, and rejects it after `falsify` with a message that contains `expected`.
+fn assert_rejects(check: fn(&History) -> Verdict, expected: &str, falsify: impl FnOnce(&mut History)) {
+    let mut history = real_history();
     let verdict = check(&history);
     assert!(verdict.is_kept() && verdict.judged > 0, "the real history must pass: {verdict:?}");
-    lie(&mut history);
-    assert!(history != truth(), "the falsified history must differ from the real one");
+    falsify(&mut history);
+    assert!(history != real_history(), "the falsified history must differ from the real one");
     let verdict = check(&history);
-    assert!(verdict.broken.iter().any(|breach| breach.words.contains(words)), "{words:?} is not reported: {verdict:?}");
+    assert!(
+        verdict.broken.iter().any(|violation| violation.words.contains(expected)),
+        "{expected:?} is not reported: {verdict:?}"
+    );
 }
 
 impl PartialEq for History {
@@ -53,16 +58,16 @@ impl PartialEq for History {
     }
 }
 
-fn seen(sample: &mut Sample, node: usize) -> &mut Seen {
+fn node_mut(sample: &mut Sample, node: usize) -> &mut NodeSample {
     sample.nodes[node].as_mut().unwrap()
 }
 
-fn last(history: &mut History, node: usize) -> &mut Seen {
-    seen(history.samples.last_mut().unwrap(), node)
+fn final_node_mut(history: &mut History, node: usize) -> &mut NodeSample {
+    node_mut(history.samples.last_mut().unwrap(), node)
 }
 
 /// A node's samples, starting `from_ms` after faults stop.
-fn calm(history: &mut History, node: usize, from_ms: u64) -> impl Iterator<Item = &mut Seen> {
+fn recovery_samples(history: &mut History, node: usize, from_ms: u64) -> impl Iterator<Item = &mut NodeSample> {
     let begin = history.calm_at + from_ms;
     history
         .samples
@@ -71,40 +76,40 @@ fn calm(history: &mut History, node: usize, from_ms: u64) -> impl Iterator<Item 
         .filter_map(move |sample| sample.nodes[node].as_mut())
 }
 
-fn asked<'a>(history: &'a mut History, words: &str) -> &'a mut Asked {
-    let is_it = |asked: &&mut Asked| matches!(&asked.ask, Ask::Command { words: of, .. } if of == words);
-    history.asked.iter_mut().find(is_it).unwrap()
+fn find_request<'a>(history: &'a mut History, command: &str) -> &'a mut RequestRecord {
+    let is_match = |request: &&mut RequestRecord| matches!(&request.ask, ClientRequest::Command { words: of, .. } if of == command);
+    history.asked.iter_mut().find(is_match).unwrap()
 }
 
-fn answer(history: &mut History, words: &str, reply: Reply) {
-    asked(history, words).answer.as_mut().unwrap().1 = Ok(reply);
+fn set_reply(history: &mut History, command: &str, reply: Reply) {
+    find_request(history, command).answer.as_mut().unwrap().1 = Ok(reply);
 }
 
-fn set<'a>(seen: &'a mut Seen, key: &str) -> &'a mut Vec<Bytes> {
-    let shown = seen.keys.get_mut(key).unwrap();
-    if *shown == Shown::Missing {
-        *shown = Shown::Set(Vec::new());
+fn members_mut<'a>(observed: &'a mut NodeSample, key: &str) -> &'a mut Vec<Bytes> {
+    let visible = observed.keys.get_mut(key).unwrap();
+    if *visible == KeyContents::Missing {
+        *visible = KeyContents::Set(Vec::new());
     }
-    if let Shown::Set(members) = shown { members } else { panic!("{key} is not a set: {shown:?}") }
+    if let KeyContents::Set(members) = visible { members } else { panic!("{key} is not a set: {visible:?}") }
 }
 
-fn add(seen: &mut Seen, key: &str, member: &'static str) {
-    let members = set(seen, key);
+fn add_member(observed: &mut NodeSample, key: &str, member: &'static str) {
+    let members = members_mut(observed, key);
     members.push(member.into());
     members.sort();
 }
 
 /// Changes what all nodes show at the end.
-fn shown_in_the_end(history: &mut History, key: &str, change: impl Fn(&mut Shown)) {
+fn set_final_value(history: &mut History, key: &str, change: impl Fn(&mut KeyContents)) {
     for node in 0..3 {
-        change(last(history, node).keys.get_mut(key).unwrap());
+        change(final_node_mut(history, node).keys.get_mut(key).unwrap());
     }
 }
 
 #[test]
 fn the_real_history_satisfies_and_exercises_every_guarantee() {
-    for verdict in check(&truth()) {
-        let has_another_story = ["leaves", "reach"].contains(&verdict.promise);
-        assert!(verdict.is_kept() && (verdict.judged > 0 || has_another_story), "{verdict:#?}");
+    for verdict in check(&real_history()) {
+        let has_own_scenario = ["leaves", "reach"].contains(&verdict.promise);
+        assert!(verdict.is_kept() && (verdict.judged > 0 || has_own_scenario), "{verdict:#?}");
     }
 }

@@ -12,14 +12,14 @@ const HANDOFFS: [(&str, &[&str], &str); 4] = [
 
 /// A real history in which n0 hands four keys over to n1, and n2 reads them without having received anything.
 fn handoffs() -> History {
-    let mut told = Told(Vec::new());
-    told.ask(7_000, 3, 1, Ask::Subscribe { topic: "news".to_owned() });
+    let mut told = PlanBuilder(Vec::new());
+    told.request(7_000, 3, 1, ClientRequest::Subscribe { topic: "news".to_owned() });
     let mut times = (8_000..).step_by(200);
     for (key, sent, received) in HANDOFFS {
         let read = format!("GET {key}");
         let commands = sent.iter().map(|words| (0, *words)).chain([(1, received), (1, &read), (2, &read)]);
         for (node, words) in commands {
-            told.command(times.next().unwrap(), node as u32, node, Via::Shared, words);
+            told.command(times.next().unwrap(), node as u32, node, HandleKind::Shared, words);
         }
     }
     let plan = Plan { steps: told.0, storm_ms: 20_000, calm_ms: 12_000, ..plan() };
@@ -29,7 +29,7 @@ fn handoffs() -> History {
 /// The history with a read of `key` on `node` that finds nothing.
 fn with_stale_read(history: &History, key: &str, node: usize) -> History {
     let mut history = history.clone();
-    let read = Ask::Command { via: Via::Shared, words: format!("GET {key}") };
+    let read = ClientRequest::Command { via: HandleKind::Shared, words: format!("GET {key}") };
     let asked = history.asked.iter_mut().find(|asked| asked.node == node && asked.ask == read).unwrap();
     asked.answer.as_mut().unwrap().1 = Ok(Reply::Nil);
     history
@@ -38,20 +38,20 @@ fn with_stale_read(history: &History, key: &str, node: usize) -> History {
 #[test]
 fn only_the_receiver_must_read_what_the_sender_wrote() {
     let history = handoffs();
-    assert!(homed::check_visibility(&history).is_kept());
+    assert!(atomic::check_visibility(&history).is_kept());
     for (key, ..) in HANDOFFS {
-        let verdict = homed::check_visibility(&with_stale_read(&history, key, 1));
+        let verdict = atomic::check_visibility(&with_stale_read(&history, key, 1));
         assert!(verdict.broken.iter().any(|breach| breach.words.contains("does not see")), "{key}: {verdict:?}");
-        assert!(homed::check_visibility(&with_stale_read(&history, key, 2)).is_kept(), "{key}");
+        assert!(atomic::check_visibility(&with_stale_read(&history, key, 2)).is_kept(), "{key}");
     }
 }
 
 #[test]
 fn the_receiver_has_applied_the_senders_operations() {
     let mut history = handoffs();
-    let sender = asked(&mut history, "DEL lock").process.unwrap();
-    asked(&mut history, "GET locked").saw.insert(sender, 0);
-    let verdict = homed::check_visibility(&history);
+    let sender = find_request(&mut history, "DEL lock").process.unwrap();
+    find_request(&mut history, "GET locked").saw.insert(sender, 0);
+    let verdict = atomic::check_visibility(&history);
     assert!(verdict.broken.iter().any(|breach| breach.words.contains("n1 has 0 of the")), "{verdict:?}");
 }
 
@@ -59,10 +59,10 @@ fn the_receiver_has_applied_the_senders_operations() {
 fn a_lock_guards_nothing_if_it_was_refused_or_may_have_been_granted_on_both_sides_of_a_partition() {
     let stale = with_stale_read(&handoffs(), "locked", 1);
     let mut refused = stale.clone();
-    answer(&mut refused, "SET lock second NX", Reply::Nil);
-    assert!(homed::check_visibility(&refused).is_kept());
+    set_reply(&mut refused, "SET lock second NX", Reply::Nil);
+    assert!(atomic::check_visibility(&refused).is_kept());
     let mut partitioned = stale;
     let cut = Step { at_ms: 7_500, event: plan::Event::Fault(Fault::Cut { from: 0, to: 1 }) };
     partitioned.plan.steps.insert(1, cut);
-    assert!(homed::check_visibility(&partitioned).is_kept());
+    assert!(atomic::check_visibility(&partitioned).is_kept());
 }

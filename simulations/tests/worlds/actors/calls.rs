@@ -6,49 +6,56 @@ use headcount::{HomeRequires, Presence as _};
 use headcount_simulations::Simulation;
 use tokio::time::sleep;
 
-use super::tally::{Do, NODES, POISON, all, ask, create, fleet, keys, on, outcome, play, spawn, story, tallies, times};
-use crate::reading::secs;
+use super::tally::{
+    NODES, POISON, TallyCommand, ask, cluster, collect_updates, create, log_count, on, run_default, run_scenario,
+    spawn, tallies, tally_keys, wait_for_task,
+};
+use crate::inspect::secs;
 
 #[test]
 fn concurrent_creates_reach_the_same_actor_deterministically() {
-    fleet(1, HomeRequires::Any).run_twice(|world| {
+    cluster(1, HomeRequires::Any).run_twice(|world| {
         world.start_all();
-        let add = async |node| tallies(&node).create("a").await.unwrap().ask(Do::Add(1)).await.unwrap();
-        let mut counts = NODES.map(|node| spawn(world, node, add)).map(|task| outcome(world, task));
+        let add = async |node| tallies(&node).create("a").await.unwrap().ask(TallyCommand::Add(1)).await.unwrap();
+        let mut counts = NODES.map(|node| spawn(world, node, add)).map(|task| wait_for_task(world, task));
         counts.sort_unstable();
-        assert_eq!((counts, times("started")), ([1, 2, 3], 1));
+        assert_eq!((counts, log_count("started")), ([1, 2, 3], 1));
     });
 }
 
 #[test]
 fn a_late_message_does_not_restart_a_stopped_actor() {
-    story(|world| {
+    run_default(|world| {
         let [_, other, _] = create(world, "a");
-        let heard = on(world, other, async |tallies| {
+        let received = on(world, other, async |tallies| {
             let updates = tallies.get("a").follow().await.unwrap();
-            for order in [Do::Add(5), Do::Stop, Do::Add(1)] {
-                tallies.get("a").tell(order).unwrap();
+            for command in [TallyCommand::Add(5), TallyCommand::Stop, TallyCommand::Add(1)] {
+                tallies.get("a").tell(command).unwrap();
             }
-            all(updates).await
+            collect_updates(updates).await
         });
-        assert_eq!(heard, ["5"]);
+        assert_eq!(received, ["5"]);
         for node in NODES {
-            assert_eq!(ask(world, node, "a", Do::Read), Err(ActorError::NoSuchActor { id: "a".into() }));
+            assert_eq!(ask(world, node, "a", TallyCommand::Read), Err(ActorError::NoSuchActor { id: "a".into() }));
         }
         world.run_for(secs(1));
-        assert_eq!((keys(world, other), times("started"), times("stopped")), (vec![], 1, 1));
+        assert_eq!((tally_keys(world, other), log_count("started"), log_count("stopped")), (vec![], 1, 1));
         create(world, "a");
-        assert_eq!(ask(world, other, "a", Do::Read), Ok(0));
+        assert_eq!(ask(world, other, "a", TallyCommand::Read), Ok(0));
     });
 }
 
 #[test]
 fn an_atomic_response_lets_no_later_message_pass() {
-    story(|world| {
+    run_default(|world| {
         for (node, counts) in create(world, "a").into_iter().zip([[1, 2, 3], [4, 5, 6]]) {
             let replies = on(world, node, async |tallies| {
                 let actor = tallies.get("a");
-                join_all([Do::Slowly(300), Do::Slowly(10), Do::Add(1)].map(|order| actor.ask(order))).await
+                join_all(
+                    [TallyCommand::AddAfter(300), TallyCommand::AddAfter(10), TallyCommand::Add(1)]
+                        .map(|command| actor.ask(command)),
+                )
+                .await
             });
             assert_eq!(replies, counts.map(Ok));
         }
@@ -57,68 +64,70 @@ fn an_atomic_response_lets_no_later_message_pass() {
 
 #[test]
 fn a_call_cycle_between_actors_times_out() {
-    story(|world| {
+    run_default(|world| {
         create(world, "a");
         create(world, "b");
-        assert_eq!(ask(world, "n0", "a", Do::Pass(vec!["b".into(), "a".into()])), Ok(1));
-        assert_eq!(ask(world, "n0", "b", Do::Read), Ok(1));
+        assert_eq!(ask(world, "n0", "a", TallyCommand::Forward(vec!["b".into(), "a".into()])), Ok(1));
+        assert_eq!(ask(world, "n0", "b", TallyCommand::Read), Ok(1));
     });
 }
 
 #[test]
 fn every_panic_restores_the_previous_snapshot() {
-    story(|world| {
+    run_default(|world| {
         let nodes = create(world, "a");
-        assert_eq!(ask(world, "n0", "a", Do::Add(7)), Ok(7));
-        for (node, order) in nodes.repeat(4).into_iter().zip([vec![Do::Panic; 6], vec![Do::PanicLater; 6]].concat()) {
-            assert!(ask(world, node, "a", order).unwrap_err().may_have_been_handled());
-            assert_eq!(ask(world, node, "a", Do::Read), Ok(7));
+        assert_eq!(ask(world, "n0", "a", TallyCommand::Add(7)), Ok(7));
+        for (node, command) in
+            nodes.repeat(4).into_iter().zip([vec![TallyCommand::Panic; 6], vec![TallyCommand::PanicLater; 6]].concat())
+        {
+            assert!(ask(world, node, "a", command).unwrap_err().may_have_been_handled());
+            assert_eq!(ask(world, node, "a", TallyCommand::Read), Ok(7));
         }
     });
 }
 
 #[test]
 fn an_actor_that_cannot_be_restored_stops_and_its_followers_learn_why() {
-    story(|world| {
+    run_default(|world| {
         let [_, other, _] = create(world, "a");
-        ask(world, other, "a", Do::Add(POISON)).unwrap();
-        let heard = on(world, other, async |tallies| {
+        ask(world, other, "a", TallyCommand::Add(POISON)).unwrap();
+        let received = on(world, other, async |tallies| {
             let updates = tallies.get("a").follow().await.unwrap();
-            tallies.get("a").tell(Do::Panic).unwrap();
-            all(updates).await
+            tallies.get("a").tell(TallyCommand::Panic).unwrap();
+            collect_updates(updates).await
         });
-        assert_eq!(heard, ["gap", "gap", "gap", "it panicked: a poisoned save"]);
-        assert!(matches!(ask(world, other, "a", Do::Read), Err(ActorError::NoSuchActor { .. })));
+        assert_eq!(received, ["gap", "gap", "gap", "it panicked: a poisoned save"]);
+        assert!(matches!(ask(world, other, "a", TallyCommand::Read), Err(ActorError::NoSuchActor { .. })));
     });
 }
 
 #[test]
 fn snapshots_are_limited_to_one_a_second_and_the_last_is_not_lost() {
-    story(|world| {
+    run_default(|world| {
         let [host, other, _] = create(world, "a");
         on(world, host, async |tallies| {
             for _ in 0..250 {
-                tallies.get("a").tell(Do::Add(1)).unwrap();
+                tallies.get("a").tell(TallyCommand::Add(1)).unwrap();
                 sleep(secs(1) / 100).await;
             }
         });
         world.run_for(secs(2));
         let stats = world.node(host).stats().presence;
-        assert_eq!((times("save"), stats.actors), (4, 1));
+        assert_eq!((log_count("save"), stats.actors), (4, 1));
         assert!((8..=16).contains(&stats.actor_saved_bytes), "{}", stats.actor_saved_bytes);
         world.crash(host);
         world.run_for(secs(1));
-        assert_eq!(ask(world, other, "a", Do::Read), Ok(250));
+        assert_eq!(ask(world, other, "a", TallyCommand::Read), Ok(250));
     });
 }
 
 #[test]
 fn an_invalid_call_says_what_to_correct_and_has_no_other_effect() {
-    story(|world| {
+    run_default(|world| {
         create(world, "a");
         on(world, "n1", async |tallies| {
             let actor = tallies.get("a");
-            for (error, words) in [
+            for (error, expected) in [
                 (actor.ask_by_name::<u64>("undo", &()).await.err(), r#"no message "undo", only ["do"]"#),
                 (actor.ask_by_name::<u64>("do", &"Fly").await.err(), "unknown variant `Fly`"),
                 (tallies.create("").await.err(), "1 to 256"),
@@ -128,17 +137,20 @@ fn an_invalid_call_says_what_to_correct_and_has_no_other_effect() {
                 (tallies.pool("p", 1).queue(["ann", "bob"], 0).await.err(), "a party of 2"),
                 (tallies.pool("p", 2).queue(["ann", "ann"], 0).await.err(), "twice"),
             ] {
-                assert!(matches!(&error, Some(ActorError::Invalid { reason }) if reason.contains(words)), "{error:?}");
+                assert!(
+                    matches!(&error, Some(ActorError::Invalid { reason }) if reason.contains(expected)),
+                    "{error:?}"
+                );
             }
-            assert_eq!(actor.ask(Do::Read).await, Ok(0));
+            assert_eq!(actor.ask(TallyCommand::Read).await, Ok(0));
         });
-        assert_eq!(times("started"), 1);
+        assert_eq!(log_count("started"), 1);
     });
 }
 
 #[test]
 fn without_a_host_each_call_says_so() {
-    play(Simulation::new(1).nodes(1), |world| {
+    run_scenario(Simulation::new(1).nodes(1), |world| {
         on(world, "n0", async |tallies| {
             let (tallies, pool) = (tallies.timeout(secs(1)), tallies.timeout(secs(1)).pool("p", 2));
             for error in
@@ -152,15 +164,15 @@ fn without_a_host_each_call_says_so() {
 
 #[test]
 fn full_memory_stops_no_actor_and_only_delays_its_snapshot() {
-    play(fleet(1, HomeRequires::Any).configure(|config| config.limits.max_memory_bytes = 1 << 20), |world| {
+    run_scenario(cluster(1, HomeRequires::Any).configure(|config| config.limits.max_memory_bytes = 1 << 20), |world| {
         let [host, other, _] = create(world, "a");
         world.on(host, async |presence| presence.set("ballast", vec![0_u8; 1 << 20]).await.unwrap());
         world.run_for(secs(8));
-        assert_eq!(ask(world, other, "a", Do::Add(1)), Ok(1));
+        assert_eq!(ask(world, other, "a", TallyCommand::Add(1)), Ok(1));
         world.on(host, async |presence| presence.del("ballast").await.unwrap());
         world.run_for(secs(2));
         world.crash(host);
         world.run_for(secs(1));
-        assert_eq!(ask(world, other, "a", Do::Read), Ok(1));
+        assert_eq!(ask(world, other, "a", TallyCommand::Read), Ok(1));
     });
 }

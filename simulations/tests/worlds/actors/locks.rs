@@ -5,8 +5,8 @@ use headcount::{Lock, Node, Presence as _};
 use headcount_simulations::World;
 use tokio::time::{sleep, timeout};
 
-use super::tally::{NODES, fleet, outcome, play, spawn, story};
-use crate::reading::{secs, value};
+use super::tally::{NODES, cluster, run_default, run_scenario, spawn, wait_for_task};
+use crate::inspect::{secs, value};
 
 async fn lock(node: Node) -> Lock {
     node.lock("boss").await.unwrap()
@@ -14,7 +14,7 @@ async fn lock(node: Node) -> Lock {
 
 #[test]
 fn holders_take_turns_and_each_reads_what_the_last_wrote() {
-    story(|world| {
+    run_default(|world| {
         let append = async |node: Node| {
             for _ in 0..10 {
                 let _lock = lock(node.clone()).await;
@@ -24,7 +24,7 @@ fn holders_take_turns_and_each_reads_what_the_last_wrote() {
             }
         };
         for task in NODES.map(|node| spawn(world, node, append)) {
-            outcome(world, task);
+            wait_for_task(world, task);
         }
         world.run_for(secs(1));
         assert_eq!(value(world, "n0", "text"), Some("x".repeat(30)));
@@ -35,9 +35,9 @@ fn holders_take_turns_and_each_reads_what_the_last_wrote() {
 fn a_lock_is_held_while_its_node_lives_and_released_when_it_is_gone() {
     let leave = |world: &mut World, node: &str| drop(world.leave(node));
     for (end, seconds) in [(World::crash as fn(&mut World, &str), 7), (World::pause, 7), (leave, 1)] {
-        story(|world| {
+        run_default(|world| {
             let first = spawn(world, "n0", lock);
-            let (_held, next) = (outcome(world, first), spawn(world, "n1", lock));
+            let (_held, next) = (wait_for_task(world, first), spawn(world, "n1", lock));
             world.run_for(secs(8));
             assert!(!next.is_finished());
             end(world, "n0");
@@ -48,11 +48,11 @@ fn a_lock_is_held_while_its_node_lives_and_released_when_it_is_gone() {
 
 #[test]
 fn with_majority_a_holder_that_is_cut_off_knows_before_the_next_has_the_lock() {
-    play(fleet(1, Majority), |world| {
+    run_scenario(cluster(1, Majority), |world| {
         let first = spawn(world, "n0", lock);
-        let (held, next) = (outcome(world, first), spawn(world, "n1", lock));
+        let (held, next) = (wait_for_task(world, first), spawn(world, "n1", lock));
         world.partition(&["n0"], &["n1", "n2"]);
-        let _next = outcome(world, next);
+        let _next = wait_for_task(world, next);
         world.on("n0", async move |_| {
             assert!(!held.is_held());
             held.lost().await;
@@ -62,7 +62,7 @@ fn with_majority_a_holder_that_is_cut_off_knows_before_the_next_has_the_lock() {
 
 #[test]
 fn an_acquire_cancelled_at_any_step_leaves_the_lock_free() {
-    story(|world| {
+    run_default(|world| {
         for node in NODES {
             let task = spawn(world, node, async |node| {
                 for ms in 0..20 {
@@ -72,7 +72,7 @@ fn an_acquire_cancelled_at_any_step_leaves_the_lock_free() {
                     sleep(secs(1) / 10).await;
                 }
             });
-            outcome(world, task);
+            wait_for_task(world, task);
         }
     });
 }

@@ -1,17 +1,17 @@
 //! Hosted actors, and the features built on them and on their leases.
 //!
 //! - `tally`: the test actor and its event log
-//! - `calls`: messages, snapshots and panics; `moves`: hosts that crash, pause, are partitioned or leave
-//! - `pools`, `queues`: matchmaking; `locks`, `rankings`
+//! - `calls`: messages, snapshots and panics; `failover`: hosts that crash, pause, are partitioned or leave
+//! - `pools`, `queues`: matchmaking; `locks`, `leaderboards`
 //! - `storm`: all of it under random faults
 
 #![allow(clippy::disallowed_methods)] // in a world, `rand` follows the seed
 
 mod calls;
+mod failover;
+mod leaderboards;
 mod locks;
-mod moves;
 mod pools;
 mod queues;
-mod rankings;
 mod storm;
 mod tally;

@@ -13,8 +13,10 @@ use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use tokio::time::sleep;
 
-use super::tally::{Do, LOG, NODES, acting, ask, assert_one_run_at_a_time, create, fleet, play, spawn, tallies};
-use crate::reading::secs;
+use super::tally::{
+    LOG, NODES, TallyCommand, active_hosts, ask, assert_single_instance, cluster, create, run_scenario, spawn, tallies,
+};
+use crate::inspect::secs;
 
 const IDS: [&str; 5] = ["a", "b", "c", "d", "e"];
 
@@ -26,7 +28,7 @@ fn keep_asking(world: &mut World, node: &str, outcomes: &Outcomes) {
         let ask = async |id| {
             for _ in 0..1000 {
                 let token = rand::random::<u64>().to_string();
-                let outcome = tallies(&node).timeout(secs(3)).get(id).ask(Do::Mark(token.clone())).await;
+                let outcome = tallies(&node).timeout(secs(3)).get(id).ask(TallyCommand::Mark(token.clone())).await;
                 outcomes.borrow_mut().push((format!("mark {token}"), outcome));
                 sleep(secs(1) / 3).await;
             }
@@ -39,8 +41,8 @@ fn keep_asking(world: &mut World, node: &str, outcomes: &Outcomes) {
 fn one_instance_runs_at_a_time_and_each_error_is_accurate() {
     for seed in seeds(0..3) {
         // Without `majority`, a partition allows two instances.
-        let (requires, has_splits) = [(Majority, true), (Any, false), (Any, true)][seed as usize % 3];
-        play(fleet(seed, requires), |world| {
+        let (requires, has_partitions) = [(Majority, true), (Any, false), (Any, true)][seed as usize % 3];
+        run_scenario(cluster(seed, requires), |world| {
             let (mut rng, mut nodes, outcomes) = (SmallRng::seed_from_u64(seed), NODES, Outcomes::default());
             for id in IDS {
                 create(world, id);
@@ -51,7 +53,7 @@ fn one_instance_runs_at_a_time_and_each_error_is_accurate() {
             for _ in 0..5 {
                 world.run_for(rng.random_range(secs(1)..secs(6)));
                 nodes.shuffle(&mut rng);
-                let (node, fault) = (nodes[0], rng.random_range(0..if has_splits { 6 } else { 4 }));
+                let (node, fault) = (nodes[0], rng.random_range(0..if has_partitions { 6 } else { 4 }));
                 match fault {
                     0 => world.crash(node),
                     1 => world.power_off(node),
@@ -71,15 +73,15 @@ fn one_instance_runs_at_a_time_and_each_error_is_accurate() {
             }
             world.run_for(secs(12));
             for id in IDS {
-                assert_eq!(acting(world, id).len(), 1, "{id}");
-                ask(world, "n0", id, Do::Read).unwrap();
+                assert_eq!(active_hosts(world, id).len(), 1, "{id}");
+                ask(world, "n0", id, TallyCommand::Read).unwrap();
             }
-            if requires == Majority || !has_splits {
-                assert_one_run_at_a_time();
+            if requires == Majority || !has_partitions {
+                assert_single_instance();
             }
             let mut handled = BTreeSet::new();
-            for act in LOG.take().into_iter().filter(|act| act.what.starts_with("mark")) {
-                assert!(handled.insert(act.what.clone()), "twice: {act:?}");
+            for entry in LOG.take().into_iter().filter(|entry| entry.event.starts_with("mark")) {
+                assert!(handled.insert(entry.event.clone()), "twice: {entry:?}");
             }
             for (token, outcome) in outcomes.take() {
                 assert!(!matches!(outcome, Err(ActorError::NoSuchActor { .. })), "{outcome:?}");

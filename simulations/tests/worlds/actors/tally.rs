@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-use crate::reading::{LONG, secs};
+use crate::inspect::{TIMEOUT, secs};
 
 pub(super) const NODES: [&str; 3] = ["n0", "n1", "n2"];
 
@@ -22,14 +22,14 @@ pub(super) const POISON: u64 = 1 << 40;
 
 thread_local! {
     /// Each world has a thread of its own.
-    pub(super) static LOG: RefCell<Vec<Act>> = RefCell::default();
+    pub(super) static LOG: RefCell<Vec<LogEntry>> = RefCell::default();
 }
 
 #[derive(Debug, Clone)]
-pub(super) struct Act {
+pub(super) struct LogEntry {
     pub(super) id: String,
-    pub(super) run: (u64, String),
-    pub(super) what: String,
+    pub(super) instance: (u64, String),
+    pub(super) event: String,
 }
 
 pub(super) struct Tally {
@@ -40,15 +40,15 @@ pub(super) struct Tally {
 /// The reply is the count.
 #[derive(Debug, Clone, Message, Serialize, Deserialize)]
 #[rtype(result = "u64")]
-pub(super) enum Do {
+pub(super) enum TallyCommand {
     Read,
     Add(u64),
     /// Adds one, and logs this text.
     Mark(String),
     /// Adds one after this many milliseconds.
-    Slowly(u64),
+    AddAfter(u64),
     /// Forwards a call along this chain of actors.
-    Pass(Vec<String>),
+    Forward(Vec<String>),
     Award,
     Close,
     Panic,
@@ -57,9 +57,11 @@ pub(super) enum Do {
 }
 
 impl Tally {
-    fn log(&self, what: &str) {
-        let run = (self.here.epoch(), self.here.node().to_string());
-        LOG.with_borrow_mut(|log| log.push(Act { id: self.here.id().to_owned(), run, what: what.to_owned() }));
+    fn log(&self, event: &str) {
+        let instance = (self.here.epoch(), self.here.node().to_string());
+        LOG.with_borrow_mut(|log| {
+            log.push(LogEntry { id: self.here.id().to_owned(), instance, event: event.to_owned() })
+        });
     }
 
     fn add(&mut self, amount: u64) -> u64 {
@@ -90,7 +92,7 @@ impl Hosted for Tally {
     type Event = String;
 
     fn calls(calls: &mut Calls<Self>) {
-        calls.on::<Do>("do");
+        calls.on::<TallyCommand>("do");
     }
 
     fn begin(here: Here<Self>, saved: Option<u64>) -> Self {
@@ -112,33 +114,33 @@ impl Hosted for Tally {
     }
 }
 
-impl Handler<Do> for Tally {
+impl Handler<TallyCommand> for Tally {
     type Result = AtomicResponse<Self, u64>;
 
-    fn handle(&mut self, order: Do, ctx: &mut Context<Self>) -> Self::Result {
+    fn handle(&mut self, command: TallyCommand, ctx: &mut Context<Self>) -> Self::Result {
         let mut wait = async { 0 }.boxed_local();
-        match order {
-            Do::Read => {}
-            Do::Add(amount) => _ = self.add(amount),
-            Do::Mark(word) => {
-                self.log(&format!("mark {word}"));
+        match command {
+            TallyCommand::Read => {}
+            TallyCommand::Add(amount) => _ = self.add(amount),
+            TallyCommand::Mark(text) => {
+                self.log(&format!("mark {text}"));
                 self.add(1);
             }
-            Do::Slowly(ms) => wait = sleep(Duration::from_millis(ms)).map(|()| 1).boxed_local(),
-            Do::Pass(mut ids) => {
+            TallyCommand::AddAfter(ms) => wait = sleep(Duration::from_millis(ms)).map(|()| 1).boxed_local(),
+            TallyCommand::Forward(mut ids) => {
                 let next = self.here.actors::<Self>("tally").timeout(secs(ids.len() as u64)).get(ids.remove(0));
-                let order = if ids.is_empty() { Do::Add(100) } else { Do::Pass(ids) };
-                wait = async move { next.ask(order).await.unwrap_or(1) }.boxed_local();
+                let command = if ids.is_empty() { TallyCommand::Add(100) } else { TallyCommand::Forward(ids) };
+                wait = async move { next.ask(command).await.unwrap_or(1) }.boxed_local();
             }
-            Do::Award => wait = self.here.award("wins", "ann", 3).map(|_| 0).boxed_local(),
-            Do::Close => self.here.set_open(false),
-            Do::Panic => {
+            TallyCommand::Award => wait = self.here.award("wins", "ann", 3).map(|_| 0).boxed_local(),
+            TallyCommand::Close => self.here.set_open(false),
+            TallyCommand::Panic => {
                 self.count += 1000;
                 self.here.save();
                 panic!("half-way");
             }
-            Do::PanicLater => wait = async { panic!("later") }.boxed_local(),
-            Do::Stop => ctx.stop(),
+            TallyCommand::PanicLater => wait = async { panic!("later") }.boxed_local(),
+            TallyCommand::Stop => ctx.stop(),
         }
         let add = |amount, tally: &mut Self, _: &mut _| if amount > 0 { tally.add(amount) } else { tally.count };
         AtomicResponse::new(Box::pin(wait.into_actor(self).map(add)))
@@ -146,7 +148,7 @@ impl Handler<Do> for Tally {
 }
 
 /// Three hosts.
-pub(super) fn fleet(seed: u64, requires: HomeRequires) -> Simulation {
+pub(super) fn cluster(seed: u64, requires: HomeRequires) -> Simulation {
     let simulation = Simulation::new(seed).tick(Duration::from_millis(5));
     simulation.configure(|config| config.home_requires = requires).node(async |server| {
         let _hosting = tallies(server.node()).host().await?;
@@ -154,17 +156,17 @@ pub(super) fn fleet(seed: u64, requires: HomeRequires) -> Simulation {
     })
 }
 
-pub(super) fn play(simulation: Simulation, story: impl FnOnce(&mut World) + Send) {
+pub(super) fn run_scenario(simulation: Simulation, scenario: impl FnOnce(&mut World) + Send) {
     simulation.run(|world| {
         world.start_all();
         world.run_for(secs(3));
-        story(world);
+        scenario(world);
     });
 }
 
 /// Runs a scenario with one seed and the default settings.
-pub(super) fn story(story: impl FnOnce(&mut World) + Send) {
-    play(fleet(1, HomeRequires::Any), story);
+pub(super) fn run_default(scenario: impl FnOnce(&mut World) + Send) {
+    run_scenario(cluster(1, HomeRequires::Any), scenario);
 }
 
 pub(super) fn tallies(node: &Node) -> Actors<Tally> {
@@ -187,14 +189,14 @@ pub(super) fn spawn<T: 'static>(
 }
 
 #[track_caller]
-pub(super) fn outcome<T>(world: &mut World, task: JoinHandle<T>) -> T {
-    world.until("a task ends", LONG, |_| task.is_finished());
+pub(super) fn wait_for_task<T>(world: &mut World, task: JoinHandle<T>) -> T {
+    world.until("a task ends", TIMEOUT, |_| task.is_finished());
     task.now_or_never().unwrap().unwrap()
 }
 
-pub(super) fn ask(world: &mut World, node: &str, id: &str, order: Do) -> Result<u64, ActorError> {
+pub(super) fn ask(world: &mut World, node: &str, id: &str, command: TallyCommand) -> Result<u64, ActorError> {
     let id = id.to_owned();
-    on(world, node, async move |tallies| tallies.get(id).ask(order).await)
+    on(world, node, async move |tallies| tallies.get(id).ask(command).await)
 }
 
 /// Creates an actor. Returns its host, and then the other nodes.
@@ -204,46 +206,49 @@ pub(super) fn create(world: &mut World, id: &str) -> [&'static str; 3] {
     host_first(world, "n0", id)
 }
 
-pub(super) fn host_first(world: &World, asked: &str, id: &str) -> [&'static str; 3] {
-    let (host, mut nodes) = (tallies(&world.node(asked)).get(id).node().unwrap(), NODES);
+pub(super) fn host_first(world: &World, observer: &str, id: &str) -> [&'static str; 3] {
+    let (host, mut nodes) = (tallies(&world.node(observer)).get(id).node().unwrap(), NODES);
     nodes.sort_by_key(|node| *node != host.as_str());
     nodes
 }
 
 /// Collects a stream's updates until it ends.
-pub(super) async fn all(updates: impl Stream<Item = Update<String>>) -> Vec<String> {
-    let word = |update| match update {
-        Update::Event(word) | Update::Failed(word) => word,
+pub(super) async fn collect_updates(updates: impl Stream<Item = Update<String>>) -> Vec<String> {
+    let text = |update| match update {
+        Update::Event(text) | Update::Failed(text) => text,
         Update::Gap => "gap".to_owned(),
         Update::Closed => "closed".to_owned(),
     };
-    updates.map(word).collect().await
+    updates.map(text).collect().await
 }
 
-pub(super) fn times(what: &str) -> usize {
-    LOG.with_borrow(|log| log.iter().filter(|act| act.what == what).count())
+pub(super) fn log_count(event: &str) -> usize {
+    LOG.with_borrow(|log| log.iter().filter(|entry| entry.event == event).count())
 }
 
 #[track_caller]
-pub(super) fn assert_one_run_at_a_time() {
+pub(super) fn assert_single_instance() {
     let mut latest = BTreeMap::new();
-    for act in LOG.with_borrow(Clone::clone) {
-        if let Some(before) = latest.insert(act.id.clone(), act.run.clone()) {
-            assert!(before == act.run || before.0 < act.run.0, "{act:?} after {before:?}");
+    for entry in LOG.with_borrow(Clone::clone) {
+        if let Some(before) = latest.insert(entry.id.clone(), entry.instance.clone()) {
+            assert!(before == entry.instance || before.0 < entry.instance.0, "{entry:?} after {before:?}");
         }
     }
 }
 
 /// The nodes on which an actor is active during the next second.
-pub(super) fn acting(world: &mut World, id: &str) -> BTreeSet<String> {
+pub(super) fn active_hosts(world: &mut World, id: &str) -> BTreeSet<String> {
     let from = LOG.with_borrow(Vec::len);
     world.run_for(secs(1));
-    LOG.with_borrow(|log| log[from..].iter().filter(|act| act.id == id).map(|act| act.run.1.clone()).collect())
+    LOG.with_borrow(|log| {
+        log[from..].iter().filter(|entry| entry.id == id).map(|entry| entry.instance.1.clone()).collect()
+    })
 }
 
 /// The keys of all tallies.
-pub(super) fn keys(world: &World, node: &str) -> Vec<String> {
-    let rows = world.read(node, async |presence| presence.watch_prefix("headcount:").await.unwrap().current().unwrap());
-    let keys = rows.iter().map(|row| String::from_utf8_lossy(&row.key).into_owned());
+pub(super) fn tally_keys(world: &World, node: &str) -> Vec<String> {
+    let entries =
+        world.read(node, async |presence| presence.watch_prefix("headcount:").await.unwrap().current().unwrap());
+    let keys = entries.iter().map(|entry| String::from_utf8_lossy(&entry.key).into_owned());
     keys.filter(|key| key.contains(":tally:")).collect()
 }

@@ -12,7 +12,7 @@ use tracing::warn;
 pub(super) const MAX_LINE_BYTES: usize = 16 << 20;
 
 /// The maximum number of lines queued for execution.
-const MAX_WAITING_LINES: usize = 16;
+const MAX_QUEUED_LINES: usize = 16;
 
 /// One line.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub(crate) struct Input {
 impl Input {
     /// Starts reading.
     pub(crate) fn start() -> Self {
-        let (sender, lines) = mpsc::channel(MAX_WAITING_LINES);
+        let (sender, lines) = mpsc::channel(MAX_QUEUED_LINES);
         let read = move || read_all(&mut io::stdin().lock(), MAX_LINE_BYTES, |line| sender.blocking_send(line).is_ok());
         if let Err(reason) = std::thread::Builder::new().name("console-input".to_owned()).spawn(read) {
             warn!("the console is disabled: cannot start a thread to read standard input: {reason}");
@@ -53,11 +53,11 @@ impl Input {
 }
 
 /// Passes each line to `on_line` until it returns false or the input ends. A read error counts as end of input.
-fn read_all(input: &mut impl BufRead, max_bytes: usize, mut take: impl FnMut(Line) -> bool) {
+fn read_all(input: &mut impl BufRead, max_bytes: usize, mut on_line: impl FnMut(Line) -> bool) {
     loop {
         match read_line(input, max_bytes) {
             Ok(Some(line)) => {
-                if !take(line) {
+                if !on_line(line) {
                     return;
                 }
             }

@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, oneshot};
 use tracing::warn;
 
 /// The capacity of the output queue.
-const MAX_WAITING_TEXTS: usize = 256;
+const MAX_QUEUED_TEXTS: usize = 256;
 
 /// Where the console prints. A clone prints to the same place.
 #[derive(Debug, Clone)]
@@ -23,14 +23,14 @@ pub(crate) struct Output {
 enum Message {
     Text(String),
     /// Requests a notification once all earlier text is written.
-    Written(oneshot::Sender<()>),
+    Flush(oneshot::Sender<()>),
 }
 
 impl Output {
     /// Starts writing.
     pub(crate) fn start() -> Self {
-        let (texts, waiting) = mpsc::channel(MAX_WAITING_TEXTS);
-        let write = move || write_all(&mut io::stdout().lock(), waiting);
+        let (texts, queue) = mpsc::channel(MAX_QUEUED_TEXTS);
+        let write = move || write_all(&mut io::stdout().lock(), queue);
         if let Err(reason) = std::thread::Builder::new().name("console-output".to_owned()).spawn(write) {
             warn!("the console is disabled: cannot start a thread to write standard output: {reason}");
         }
@@ -46,9 +46,9 @@ impl Output {
     }
 
     /// Waits until what was printed is written. Returns whether it was.
-    pub(crate) async fn written(&self) -> bool {
+    pub(crate) async fn flush(&self) -> bool {
         let (done, written) = oneshot::channel();
-        self.texts.send(Message::Written(done)).await.is_ok() && written.await.is_ok()
+        self.texts.send(Message::Flush(done)).await.is_ok() && written.await.is_ok()
     }
 
     /// Waits until standard output is closed.
@@ -57,24 +57,24 @@ impl Output {
     }
 
     /// Waits until what was printed is written, but not longer than `timeout`.
-    pub(crate) async fn finish(&self, most: Duration) {
-        if tokio::time::timeout(most, self.written()).await.is_err() {
+    pub(crate) async fn finish(&self, timeout: Duration) {
+        if tokio::time::timeout(timeout, self.flush()).await.is_err() {
             warn!("standard output is not being read; exiting without printing the last replies");
         }
     }
 }
 
-impl subscriptions::Output for Output {
-    async fn take(&self, text: String) {
+impl subscriptions::LineSink for Output {
+    async fn write_lines(&self, text: String) {
         self.print(text).await;
     }
 }
 
-fn write_all(output: &mut impl Write, mut waiting: mpsc::Receiver<Message>) {
-    while let Some(message) = waiting.blocking_recv() {
+fn write_all(output: &mut impl Write, mut queue: mpsc::Receiver<Message>) {
+    while let Some(message) = queue.blocking_recv() {
         let written = match message {
-            Message::Text(text) => output.write_all(text.as_bytes()).and_then(|()| flush_if_idle(output, &waiting)),
-            Message::Written(done) => output.flush().map(|()| {
+            Message::Text(text) => output.write_all(text.as_bytes()).and_then(|()| flush_if_idle(output, &queue)),
+            Message::Flush(done) => output.flush().map(|()| {
                 // The requester may have stopped waiting.
                 let _ = done.send(());
             }),
@@ -86,26 +86,26 @@ fn write_all(output: &mut impl Write, mut waiting: mpsc::Receiver<Message>) {
     }
 }
 
-fn flush_if_idle(output: &mut impl Write, waiting: &mpsc::Receiver<Message>) -> io::Result<()> {
-    if waiting.is_empty() { output.flush() } else { Ok(()) }
+fn flush_if_idle(output: &mut impl Write, queue: &mpsc::Receiver<Message>) -> io::Result<()> {
+    if queue.is_empty() { output.flush() } else { Ok(()) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn filled(texts: &[&str]) -> mpsc::Receiver<Message> {
-        let (sender, waiting) = mpsc::channel(MAX_WAITING_TEXTS);
+    fn queue_with(texts: &[&str]) -> mpsc::Receiver<Message> {
+        let (sender, queue) = mpsc::channel(MAX_QUEUED_TEXTS);
         for text in texts {
             sender.try_send(Message::Text((*text).to_owned())).unwrap();
         }
-        waiting
+        queue
     }
 
     #[test]
     fn text_is_written_in_order() {
         let mut out = Vec::new();
-        write_all(&mut out, filled(&["a\n", "b\n", "c\n"]));
+        write_all(&mut out, queue_with(&["a\n", "b\n", "c\n"]));
         assert_eq!(out, b"a\nb\nc\n");
     }
 
@@ -120,9 +120,9 @@ mod tests {
                 Ok(())
             }
         }
-        let (sender, waiting) = mpsc::channel(1);
+        let (sender, queue) = mpsc::channel(1);
         sender.try_send(Message::Text("a\n".to_owned())).unwrap();
-        write_all(&mut Closed, waiting);
+        write_all(&mut Closed, queue);
         let output = Output { texts: sender };
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         runtime.block_on(output.print("b\n".to_owned()));

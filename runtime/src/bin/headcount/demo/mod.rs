@@ -14,42 +14,42 @@
 
 #![allow(clippy::disallowed_methods)] // the demo measures real time and its players are random
 
-mod books;
+mod chat;
 mod checks;
-mod fleet;
-mod heard;
+mod cluster;
 mod players;
 mod probe;
-mod script;
-mod stage;
+mod runner;
+mod scenario;
+mod totals;
 mod view;
 
 use std::fmt::Display;
 use std::process::ExitCode;
 
-use crate::args::DemoTask;
+use crate::args::DemoArgs;
 
 /// Runs the demo.
 ///
 /// # Errors
 /// If the demo could not run to completion. A failed check is reported through the exit code instead.
-pub(crate) async fn run(task: &DemoTask) -> Result<ExitCode, Box<dyn Display>> {
-    let stage = stage::Stage::new(task).await.map_err(boxed)?;
-    let summary = script::play(stage, task).await.map_err(boxed)?;
-    Ok(if summary.all_held() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+pub(crate) async fn run(args: &DemoArgs) -> Result<ExitCode, Box<dyn Display>> {
+    let demo = runner::Demo::new(args).await.map_err(boxed)?;
+    let summary = scenario::run(demo, args).await.map_err(boxed)?;
+    Ok(if summary.has_passed() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn boxed(failure: Failure) -> Box<dyn Display> {
+fn boxed(failure: DemoError) -> Box<dyn Display> {
     Box::new(failure)
 }
 
 /// Why the demo could not run to completion.
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+enum DemoError {
     #[error("node {name} did not start: {reason}")]
     Start { name: String, reason: headcount::NodeError },
     #[error("a command failed: {0}")]
     Command(#[from] headcount::Error),
     #[error("the demo timed out after {seconds} s waiting until {what}")]
-    TooLate { what: String, seconds: u64 },
+    TimedOut { what: String, seconds: u64 },
 }

@@ -10,10 +10,10 @@ use headcount::{ClusterPresence, Presence};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::Failure;
-use super::books::{Books, Counter};
-use super::fleet::Fleet;
-use super::heard;
+use super::DemoError;
+use super::chat;
+use super::cluster::DemoCluster;
+use super::totals::{Counter, ExpectedTotals};
 
 /// The lobbies.
 pub(super) const LOBBIES: [&str; 6] = ["arena", "castle", "desert", "forest", "harbour", "tower"];
@@ -34,12 +34,12 @@ pub(super) struct Player {
 
 impl Player {
     /// Whether a node has the player's hash and lists the player in the right lobby.
-    pub(super) async fn is_shown(&self, presence: &ClusterPresence) -> Result<bool, Failure> {
+    pub(super) async fn is_visible(&self, presence: &ClusterPresence) -> Result<bool, DemoError> {
         Ok(presence.sismember(lobby_key(self.lobby), &self.name).await? && presence.exists(self.key()).await? == 1)
     }
 
     /// Whether a node still has the player's hash or lobby entry.
-    pub(super) async fn leaves_a_trace(&self, presence: &ClusterPresence) -> Result<bool, Failure> {
+    pub(super) async fn has_any_entry(&self, presence: &ClusterPresence) -> Result<bool, DemoError> {
         Ok(presence.sismember(lobby_key(self.lobby), &self.name).await? || presence.exists(self.key()).await? != 0)
     }
 
@@ -53,12 +53,12 @@ impl Player {
 pub(super) struct Players {
     live: Vec<Player>,
     paused: BTreeSet<usize>,
-    books: Books,
+    totals: ExpectedTotals,
     /// The number of chat messages sent from each node.
-    said: Vec<u64>,
-    born: u32,
+    sent: Vec<u64>,
+    last_id: u32,
     nodes: usize,
-    random: SmallRng,
+    rng: SmallRng,
 }
 
 impl Players {
@@ -67,22 +67,22 @@ impl Players {
         Self {
             live: Vec::new(),
             paused: BTreeSet::new(),
-            books: Books::default(),
-            said: vec![0; nodes],
-            born: 0,
+            totals: ExpectedTotals::default(),
+            sent: vec![0; nodes],
+            last_id: 0,
             nodes,
-            random: SmallRng::seed_from_u64(rand::random()),
+            rng: SmallRng::seed_from_u64(rand::random()),
         }
     }
 
     /// Lets the players of every node that is not paused act.
-    pub(super) async fn act(&mut self, fleet: &Fleet) -> Result<(), Failure> {
+    pub(super) async fn act(&mut self, cluster: &DemoCluster) -> Result<(), DemoError> {
         for index in 0..self.nodes {
             if self.paused.contains(&index) {
                 continue;
             }
-            if let (Some(shared), Some(owned)) = (fleet.presence(index), fleet.owned(index)) {
-                let host = Host { index, name: fleet.name(index), shared, owned };
+            if let (Some(shared), Some(owned)) = (cluster.presence(index), cluster.owned(index)) {
+                let host = Host { index, name: cluster.name(index), shared, owned };
                 for _ in 0..ACTIONS_PER_ROUND {
                     self.act_on(&host).await?;
                 }
@@ -92,7 +92,7 @@ impl Players {
     }
 
     /// The players of a node.
-    pub(super) fn of(&self, node: usize) -> Vec<Player> {
+    pub(super) fn on_node(&self, node: usize) -> Vec<Player> {
         self.live.iter().filter(|player| player.node == node).cloned().collect()
     }
 
@@ -117,7 +117,7 @@ impl Players {
     }
 
     /// Removes a node's players.
-    pub(super) fn forget(&mut self, node: usize) {
+    pub(super) fn remove_node(&mut self, node: usize) {
         self.live.retain(|player| player.node != node);
     }
 
@@ -127,13 +127,13 @@ impl Players {
     }
 
     /// The expected counter totals.
-    pub(super) fn books(&self) -> &Books {
-        &self.books
+    pub(super) fn totals(&self) -> &ExpectedTotals {
+        &self.totals
     }
 
     /// The number of messages sent from a node.
-    pub(super) fn said(&self, node: usize) -> u64 {
-        self.said[node]
+    pub(super) fn sent(&self, node: usize) -> u64 {
+        self.sent[node]
     }
 
     /// The names of the players in a lobby.
@@ -141,59 +141,59 @@ impl Players {
         self.live.iter().filter(|player| player.lobby == lobby).map(|player| player.name.as_bytes()).collect()
     }
 
-    async fn act_on(&mut self, host: &Host<'_>) -> Result<(), Failure> {
-        let here: Vec<usize> = (0..self.live.len()).filter(|i| self.live[*i].node == host.index).collect();
+    async fn act_on(&mut self, host: &Host<'_>) -> Result<(), DemoError> {
+        let local: Vec<usize> = (0..self.live.len()).filter(|i| self.live[*i].node == host.index).collect();
         // The fuller the node, the fewer players join and the more leave.
-        if self.random.random_range(0..2 * PLAYERS_PER_NODE) >= here.len() && self.random.random_bool(0.3) {
+        if self.rng.random_range(0..2 * PLAYERS_PER_NODE) >= local.len() && self.rng.random_bool(0.3) {
             return self.join(host).await;
         }
-        let Some(&chosen) = here.get(self.random.random_range(0..here.len().max(1))) else { return Ok(()) };
-        match self.random.random_range(0..100) {
+        let Some(&chosen) = local.get(self.rng.random_range(0..local.len().max(1))) else { return Ok(()) };
+        match self.rng.random_range(0..100) {
             0..60 => self.chat(host, chosen).await,
             60..75 => self.play(host, chosen).await,
             75..85 => self.change_lobby(host, chosen).await,
-            _ if self.random.random_range(0..2 * PLAYERS_PER_NODE) < here.len() => self.leave(host, chosen).await,
+            _ if self.rng.random_range(0..2 * PLAYERS_PER_NODE) < local.len() => self.leave(host, chosen).await,
             _ => self.play(host, chosen).await,
         }
     }
 
-    async fn join(&mut self, host: &Host<'_>) -> Result<(), Failure> {
-        self.born += 1;
-        let lobby = self.random.random_range(0..LOBBIES.len());
-        let player = Player { name: format!("p-{}", self.born), node: host.index, lobby };
+    async fn join(&mut self, host: &Host<'_>) -> Result<(), DemoError> {
+        self.last_id += 1;
+        let lobby = self.rng.random_range(0..LOBBIES.len());
+        let player = Player { name: format!("p-{}", self.last_id), node: host.index, lobby };
         host.owned.sadd(lobby_key(lobby), &player.name).await?;
         host.owned.hset_multiple(player.key(), &[("node", host.name), ("lobby", LOBBIES[lobby])]).await?;
         self.live.push(player);
-        self.books.add(host.shared, Counter::Field("visits", LOBBIES[lobby].to_owned()), 1).await
+        self.totals.add(host.shared, Counter::Field("visits", LOBBIES[lobby].to_owned()), 1).await
     }
 
-    async fn change_lobby(&mut self, host: &Host<'_>, chosen: usize) -> Result<(), Failure> {
-        let to = self.random.random_range(0..LOBBIES.len());
+    async fn change_lobby(&mut self, host: &Host<'_>, chosen: usize) -> Result<(), DemoError> {
+        let to = self.rng.random_range(0..LOBBIES.len());
         let player = &mut self.live[chosen];
         host.owned.srem(lobby_key(player.lobby), &player.name).await?;
         host.owned.sadd(lobby_key(to), &player.name).await?;
         host.owned.hset(player.key(), "lobby", LOBBIES[to]).await?;
         player.lobby = to;
-        self.books.add(host.shared, Counter::Field("visits", LOBBIES[to].to_owned()), 1).await
+        self.totals.add(host.shared, Counter::Field("visits", LOBBIES[to].to_owned()), 1).await
     }
 
-    async fn chat(&mut self, host: &Host<'_>, chosen: usize) -> Result<(), Failure> {
+    async fn chat(&mut self, host: &Host<'_>, chosen: usize) -> Result<(), DemoError> {
         let player = &self.live[chosen];
         let topic = format!("chat:{}", LOBBIES[player.lobby]);
-        host.shared.publish(topic, heard::message(host.name, &player.name, "anyone up for a round?")).await?;
-        self.said[host.index] += 1;
+        host.shared.publish(topic, chat::message(host.name, &player.name, "anyone up for a round?")).await?;
+        self.sent[host.index] += 1;
         Ok(())
     }
 
-    async fn play(&mut self, host: &Host<'_>, chosen: usize) -> Result<(), Failure> {
+    async fn play(&mut self, host: &Host<'_>, chosen: usize) -> Result<(), DemoError> {
         let lobby = LOBBIES[self.live[chosen].lobby].to_owned();
-        let score = self.random.random_range(-50..=100);
-        self.books.add(host.shared, Counter::Key("games"), 1).await?;
-        self.books.add(host.shared, Counter::Key("score"), score).await?;
-        self.books.add(host.shared, Counter::Field("games-in", lobby), 1).await
+        let score = self.rng.random_range(-50..=100);
+        self.totals.add(host.shared, Counter::Key("games"), 1).await?;
+        self.totals.add(host.shared, Counter::Key("score"), score).await?;
+        self.totals.add(host.shared, Counter::Field("games-in", lobby), 1).await
     }
 
-    async fn leave(&mut self, host: &Host<'_>, chosen: usize) -> Result<(), Failure> {
+    async fn leave(&mut self, host: &Host<'_>, chosen: usize) -> Result<(), DemoError> {
         let player = self.live.swap_remove(chosen);
         host.owned.srem(lobby_key(player.lobby), &player.name).await?;
         host.owned.del(player.key()).await?;

@@ -8,16 +8,16 @@ use std::time::{Duration, Instant};
 
 use headcount::Presence as _;
 
-use super::Failure;
-use super::fleet::Fleet;
+use super::DemoError;
+use super::cluster::DemoCluster;
 
 const KEY: &str = "probe";
 
 /// How long to busy-poll.
-const BUSY: Duration = Duration::from_millis(5);
+const BUSY_POLL_TIME: Duration = Duration::from_millis(5);
 
 /// The timeout after which no measurement is recorded.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What was measured.
 #[derive(Debug, Default)]
@@ -29,24 +29,24 @@ pub(super) struct Probe {
 
 impl Probe {
     /// Measures one pair of running nodes.
-    pub(super) async fn measure(&mut self, fleet: &Fleet) -> Result<(), Failure> {
-        let running: Vec<usize> = (0..fleet.len()).filter(|index| fleet.presence(*index).is_some()).collect();
+    pub(super) async fn measure(&mut self, cluster: &DemoCluster) -> Result<(), DemoError> {
+        let running: Vec<usize> = (0..cluster.len()).filter(|index| cluster.presence(*index).is_some()).collect();
         if running.len() < 2 {
             return Ok(());
         }
         self.written += 1;
         let turn = self.written as usize % running.len();
         let (from, to) = (running[turn], running[(turn + 1) % running.len()]);
-        let (Some(writer), Some(reader)) = (fleet.presence(from), fleet.presence(to)) else { return Ok(()) };
+        let (Some(writer), Some(reader)) = (cluster.presence(from), cluster.presence(to)) else { return Ok(()) };
         let value = self.written.to_string();
-        let begun = Instant::now();
+        let started = Instant::now();
         writer.set(KEY, &value).await?;
         while reader.get(KEY).await?.as_deref() != Some(value.as_bytes()) {
-            let waited = begun.elapsed();
-            if waited > PATIENCE {
+            let waited = started.elapsed();
+            if waited > TIMEOUT {
                 return Ok(());
             }
-            if waited > BUSY {
+            if waited > BUSY_POLL_TIME {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             } else {
                 // Yield, because the nodes need the CPU and the state lock more than the probe does.
@@ -54,7 +54,7 @@ impl Probe {
                 tokio::task::yield_now().await;
             }
         }
-        let delay = begun.elapsed();
+        let delay = started.elapsed();
         self.last.retain(|(index, _)| *index != to);
         self.last.push((to, delay));
         self.all.push(delay);

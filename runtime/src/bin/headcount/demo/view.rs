@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::{HumanCount, MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-use super::fleet::Counts;
+use super::cluster::NodeCounts;
 
 /// How often the table is drawn; plain lines come every [`PLAIN_INTERVAL`].
 const TABLE_INTERVAL: Duration = Duration::from_millis(250);
@@ -20,7 +20,7 @@ const HEADER: &str = "  node  members     keys  entries    owned  messages/s  de
 pub(super) struct Row {
     pub(super) name: String,
     /// `None` while the node is dead.
-    pub(super) counts: Option<Counts>,
+    pub(super) counts: Option<NodeCounts>,
     pub(super) delay: Option<Duration>,
 }
 
@@ -29,9 +29,9 @@ pub(super) struct Row {
 pub(super) struct View {
     table: Option<Table>,
     interval: Duration,
-    shown: Option<Instant>,
+    refreshed_at: Option<Instant>,
     /// Each node's received message count at the last refresh.
-    heard: Vec<u64>,
+    received: Vec<u64>,
 }
 
 /// The lines at the bottom of a terminal.
@@ -48,11 +48,11 @@ impl View {
     pub(super) fn new(nodes: usize, length: Duration) -> Self {
         let table = std::io::stdout().is_terminal().then(|| Table::new(nodes, length));
         let interval = if table.is_some() { TABLE_INTERVAL } else { PLAIN_INTERVAL };
-        Self { table, interval, shown: None, heard: vec![0; nodes] }
+        Self { table, interval, refreshed_at: None, received: vec![0; nodes] }
     }
 
     /// Prints a line of narration.
-    pub(super) fn say(&self, text: &str) {
+    pub(super) fn print_line(&self, text: &str) {
         match &self.table {
             Some(table) => table.all.suspend(|| print(text)),
             None => print(text),
@@ -61,15 +61,15 @@ impl View {
 
     /// Whether a refresh is due.
     pub(super) fn is_due(&self) -> bool {
-        self.shown.is_none_or(|shown| shown.elapsed() >= self.interval)
+        self.refreshed_at.is_none_or(|refreshed_at| refreshed_at.elapsed() >= self.interval)
     }
 
     /// Refreshes the statistics.
-    pub(super) fn show(&mut self, clock: Duration, rows: &[Row]) {
+    pub(super) fn show(&mut self, elapsed: Duration, rows: &[Row]) {
         let rates = self.rates(rows);
         match &self.table {
-            Some(table) => table.show(clock, rows, &rates),
-            None => print(&plain_line(clock, rows, &rates)),
+            Some(table) => table.show(elapsed, rows, &rates),
+            None => print(&plain_line(elapsed, rows, &rates)),
         }
     }
 
@@ -83,12 +83,13 @@ impl View {
     /// Each node's messages per second since the last refresh.
     fn rates(&mut self, rows: &[Row]) -> Vec<u64> {
         let now = Instant::now();
-        let span = self.shown.replace(now).map_or(self.interval, |shown| now - shown).as_secs_f64();
+        let span =
+            self.refreshed_at.replace(now).map_or(self.interval, |refreshed_at| now - refreshed_at).as_secs_f64();
         let mut rates = Vec::new();
-        for (before, row) in self.heard.iter_mut().zip(rows) {
-            let heard = row.counts.map_or(0, |counts| counts.heard);
-            rates.push((heard.saturating_sub(*before) as f64 / span) as u64);
-            *before = heard;
+        for (before, row) in self.received.iter_mut().zip(rows) {
+            let received = row.counts.map_or(0, |counts| counts.received);
+            rates.push((received.saturating_sub(*before) as f64 / span) as u64);
+            *before = received;
         }
         rates
     }
@@ -104,14 +105,14 @@ impl Table {
         Self { all, header, rows, bar }
     }
 
-    fn show(&self, clock: Duration, rows: &[Row], rates: &[u64]) {
+    fn show(&self, elapsed: Duration, rows: &[Row], rates: &[u64]) {
         self.header.set_message(HEADER);
         for ((line, row), rate) in self.rows.iter().zip(rows).zip(rates) {
             line.set_message(table_line(row, *rate));
         }
         let length = self.bar.length().unwrap_or(0);
-        self.bar.set_position((clock.as_millis() as u64).min(length));
-        self.bar.set_message(format!("{:.0} s of {:.0} s", clock.as_secs_f64(), length as f64 / 1000.0));
+        self.bar.set_position((elapsed.as_millis() as u64).min(length));
+        self.bar.set_message(format!("{:.0} s of {:.0} s", elapsed.as_secs_f64(), length as f64 / 1000.0));
     }
 }
 
@@ -122,7 +123,7 @@ fn table_line(row: &Row, rate: u64) -> String {
             row.name,
             counts.members,
             HumanCount(counts.keys as u64).to_string(),
-            HumanCount(counts.rows as u64).to_string(),
+            HumanCount(counts.entries as u64).to_string(),
             HumanCount(counts.owned as u64).to_string(),
             HumanCount(rate).to_string(),
             delay(row.delay),
@@ -132,9 +133,9 @@ fn table_line(row: &Row, rate: u64) -> String {
 }
 
 /// Formats the cluster totals as seen by the first running node, followed by the per-node values.
-fn plain_line(clock: Duration, rows: &[Row], rates: &[u64]) -> String {
+fn plain_line(elapsed: Duration, rows: &[Row], rates: &[u64]) -> String {
     let counts = rows.iter().find_map(|row| row.counts);
-    let (members, keys, shown_rows) = counts.map_or((0, 0, 0), |counts| (counts.members, counts.keys, counts.rows));
+    let (members, keys, entries) = counts.map_or((0, 0, 0), |counts| (counts.members, counts.keys, counts.entries));
     let owned: Vec<String> = rows
         .iter()
         .map(|row| match row.counts {
@@ -144,8 +145,8 @@ fn plain_line(clock: Duration, rows: &[Row], rates: &[u64]) -> String {
         .collect();
     let slowest = rows.iter().filter_map(|row| row.delay).max();
     format!(
-        "{:5.1} s  members {members}  keys {keys}  entries {shown_rows}  delay {}  messages {}/s  owned {}",
-        clock.as_secs_f64(),
+        "{:5.1} s  members {members}  keys {keys}  entries {entries}  delay {}  messages {}/s  owned {}",
+        elapsed.as_secs_f64(),
         delay(slowest),
         HumanCount(rates.iter().sum()),
         owned.join(", "),
@@ -171,7 +172,7 @@ mod tests {
     use super::*;
 
     fn rows() -> Vec<Row> {
-        let counts = Counts { members: 2, keys: 1234, rows: 56789, owned: 120, heard: 0 };
+        let counts = NodeCounts { members: 2, keys: 1234, entries: 56789, owned: 120, received: 0 };
         vec![
             Row { name: "a".to_owned(), counts: Some(counts), delay: Some(Duration::from_micros(214)) },
             Row { name: "b".to_owned(), counts: None, delay: None },

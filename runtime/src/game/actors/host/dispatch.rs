@@ -8,60 +8,67 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::game::actors::Hosted;
-use crate::game::actors::cell::{Cells, Turn};
-use crate::game::actors::kind::Kind;
-use crate::game::actors::wire::{Call, Verdict};
-use crate::rpc::{Heard, Incoming, Owed, Receiver};
+use crate::game::actors::cell::{ActorCells, ActorTurn};
+use crate::game::actors::kind::ActorKind;
+use crate::game::actors::wire::{ActorCall, CallStatus};
+use crate::rpc::{IncomingRequest, ReceiverEvent, RequestReceiver, Responder};
 
 /// A request to create an actor.
-pub(super) struct Creation {
+pub(super) struct CreateRequest {
     pub(super) id: Arc<str>,
     /// The initial snapshot.
-    pub(super) save: Bytes,
-    pub(super) owed: Owed,
+    pub(super) snapshot: Bytes,
+    pub(super) responder: Responder,
 }
 
-pub(super) fn receiver<A: Hosted>(kind: Arc<Kind>, cells: Arc<Cells<A>>, create: mpsc::Sender<Creation>) -> Receiver {
-    Arc::new(move |heard| {
-        let Heard::Request(Incoming { value: request, owed, deadline, .. }) = heard else { return };
+pub(super) fn receiver<A: Hosted>(
+    kind: Arc<ActorKind>,
+    cells: Arc<ActorCells<A>>,
+    create: mpsc::Sender<CreateRequest>,
+) -> RequestReceiver {
+    Arc::new(move |event| {
+        let ReceiverEvent::Request(IncomingRequest { value: request, responder, deadline, .. }) = event else { return };
         let mut rest = &request[..];
-        let Ok((id, call)) = codec::take::<(&str, Call<'_>)>(&mut rest) else {
-            return Verdict::Invalid(
+        let Ok((id, call)) = codec::decode_next::<(&str, ActorCall<'_>)>(&mut rest) else {
+            return CallStatus::Invalid(
                 "the host does not recognize this call; it probably runs an older release".to_owned(),
             )
-            .give(owed, &[]);
+            .send(responder, &[]);
         };
         let value = request.slice_ref(rest);
         match call {
-            Call::Message(name) => match cells.calls.by_name(name) {
-                Ok(serve) => queue(&cells, id, owed, deadline, move |turn, owed| serve(turn, &value, owed)),
-                Err(reason) => kind.refuse(owed, reason),
+            ActorCall::Message(name) => match cells.calls.by_name(name) {
+                Ok(serve) => {
+                    enqueue(&cells, id, responder, deadline, move |turn, responder| serve(turn, &value, responder))
+                }
+                Err(reason) => kind.reject_invalid(responder, reason),
             },
-            Call::Seat(call, player) => {
+            ActorCall::Seat(call, player) => {
                 let player = player.to_owned();
-                queue(&cells, id, owed, deadline, move |mut turn, owed| {
-                    if turn.seat(call, &player) { Verdict::Done } else { Verdict::NoSeat }.give(owed, &[]);
+                enqueue(&cells, id, responder, deadline, move |mut turn, responder| {
+                    if turn.handle_seat_call(call, &player) { CallStatus::Done } else { CallStatus::NoSeat }
+                        .send(responder, &[]);
                 });
             }
-            Call::Create => match create.try_reserve() {
-                Ok(place) => place.send(Creation { id: id.into(), save: value, owed }),
-                Err(_) => Verdict::Later("its host is busy starting other actors".to_owned()).give(owed, &[]),
+            ActorCall::Create => match create.try_reserve() {
+                Ok(permit) => permit.send(CreateRequest { id: id.into(), snapshot: value, responder }),
+                Err(_) => CallStatus::Retry("its host is busy starting other actors".to_owned()).send(responder, &[]),
             },
         }
     })
 }
 
-fn queue<A: Hosted>(
-    cells: &Cells<A>,
+fn enqueue<A: Hosted>(
+    cells: &ActorCells<A>,
     id: &str,
-    owed: Owed,
+    responder: Responder,
     deadline: Instant,
-    serve: impl FnOnce(Turn<'_, A>, Owed) + Send + 'static,
+    serve: impl FnOnce(ActorTurn<'_, A>, Responder) + Send + 'static,
 ) {
-    let Some(cell) = cells.get(id) else { return Verdict::moving().give(owed, &[]) };
+    let Some(cell) = cells.get(id) else { return CallStatus::moving().send(responder, &[]) };
     cell.push(Box::new(move |turn| match turn {
-        Ok(turn) if Instant::now() < deadline => serve(turn, owed),
-        Ok(_) => Verdict::Later("it was busy".to_owned()).give(owed, &[]),
-        Err(verdict) => verdict.give(owed, &[]),
+        Ok(turn) if Instant::now() < deadline => serve(turn, responder),
+        Ok(_) => CallStatus::Retry("it was busy".to_owned()).send(responder, &[]),
+        Err(status) => status.send(responder, &[]),
     }));
 }

@@ -14,17 +14,17 @@ pub(super) struct Party {
 }
 
 /// Returns groups of indices into `parties`. Among equal ratings, the higher tolerance (the longer wait) goes first.
-pub(super) fn groups(parties: &[Party]) -> Vec<Vec<usize>> {
+pub(super) fn find_groups(parties: &[Party]) -> Vec<Vec<usize>> {
     let mut order: Vec<usize> = (0..parties.len()).collect();
     order.sort_by_key(|at| (parties[*at].seats, parties[*at].rating, !parties[*at].tolerance));
     let (mut is_free, mut groups) = (vec![true; parties.len()], Vec::new());
-    for (place, lowest) in order.iter().enumerate() {
+    for (position, lowest) in order.iter().enumerate() {
         if !is_free[*lowest] {
             continue;
         }
         let Party { seats, rating, tolerance, .. } = parties[*lowest];
         let is_near = |at: &usize| parties[*at].seats == seats && parties[*at].rating.abs_diff(rating) <= tolerance;
-        let near: Vec<usize> = order[place..]
+        let near: Vec<usize> = order[position..]
             .iter()
             .copied()
             .take_while(is_near)
@@ -36,7 +36,7 @@ pub(super) fn groups(parties: &[Party]) -> Vec<Vec<usize>> {
             Some(*players)
         });
         let mut ends = players.enumerate().filter(|(_, players)| *players >= seats);
-        if let Some(group) = ends.find_map(|(highest, _)| fill(parties, &near[..=highest])) {
+        if let Some(group) = ends.find_map(|(highest, _)| fill_match(parties, &near[..=highest])) {
             for at in &group {
                 is_free[*at] = false;
             }
@@ -47,7 +47,7 @@ pub(super) fn groups(parties: &[Party]) -> Vec<Vec<usize>> {
 }
 
 /// Fills a match with the first party in `near` and others that accept the rating spread of all of `near`.
-fn fill(parties: &[Party], near: &[usize]) -> Option<Vec<usize>> {
+fn fill_match(parties: &[Party], near: &[usize]) -> Option<Vec<usize>> {
     let (lowest, span) = (parties[near[0]], parties[near[0]].rating.abs_diff(parties[*near.last()?].rating));
     let mut missing = lowest.seats.checked_sub(lowest.size)?;
     // Subset sum: for each number of seats, the first party that completed it.
@@ -76,10 +76,10 @@ mod tests {
 
     use super::*;
 
-    fn suits(parties: &[Party], group: &[usize]) -> bool {
+    fn is_valid_group(parties: &[Party], group: &[usize]) -> bool {
         let each = || group.iter().map(|at| parties[*at]);
-        let is_content = |one: Party| each().all(|a| each().all(|b| a.rating.abs_diff(b.rating) <= one.tolerance));
-        each().map(|party| party.size).sum::<usize>() == 4 && each().all(is_content)
+        let accepts = |one: Party| each().all(|a| each().all(|b| a.rating.abs_diff(b.rating) <= one.tolerance));
+        each().map(|party| party.size).sum::<usize>() == 4 && each().all(accepts)
     }
 
     proptest! {
@@ -89,13 +89,13 @@ mod tests {
         ) {
             let party = |(size, rating, tolerance)| Party { seats: 4, size, rating, tolerance };
             let parties: Vec<Party> = drawn.into_iter().map(party).collect();
-            let groups = groups(&parties);
+            let groups = find_groups(&parties);
             let left: Vec<usize> = (0..parties.len()).filter(|at| !groups.concat().contains(at)).collect();
             prop_assert_eq!(left.len() + groups.concat().len(), parties.len());
-            prop_assert!(groups.iter().all(|group| suits(&parties, group)));
+            prop_assert!(groups.iter().all(|group| is_valid_group(&parties, group)));
             for chosen in 0..1_u32 << left.len() {
                 let group: Vec<usize> = (0..left.len()).filter(|bit| chosen >> bit & 1 == 1).map(|at| left[at]).collect();
-                prop_assert!(!suits(&parties, &group), "{group:?}");
+                prop_assert!(!is_valid_group(&parties, &group), "{group:?}");
             }
         }
     }

@@ -18,34 +18,34 @@ use tokio::sync::{Mutex, oneshot};
 use tokio::time::Instant;
 
 use super::Found;
-use super::grouping::{Party, groups};
-use crate::game::actors::router::Door;
+use super::grouping::{Party, find_groups};
+use crate::game::actors::router::ActorRouter;
 use crate::game::actors::seat_assignment::Seating;
-use crate::game::actors::wire::{Call, SeatCall};
+use crate::game::actors::wire::{ActorCall, SeatCall};
 use crate::game::actors::{ActorError, Calls, Here, Hosted};
-use crate::game::lease::at_once;
+use crate::game::lease::expect_ready;
 
-const TICK: Duration = Duration::from_millis(100);
+const TICK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How long a ticket waits before its node must resubmit it. Also the timeout for creating a match and for a join's
 /// turn.
-const VISIT: Duration = Duration::from_secs(5);
+const TICKET_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The timeout for reserving a seat in a match. Other joins are blocked in the meantime.
-const RESERVATION: Duration = Duration::from_secs(1);
+const RESERVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long an idle matchmaker lives, and how long an offer is stored.
-const IDLE: Duration = Duration::from_mins(1);
+const IDLE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// The maximum number of matches that are created concurrently.
-const AT_A_TIME: usize = 1000;
+const MAX_CONCURRENT_CREATES: usize = 1000;
 
 pub(in crate::game::actors) struct Matchmaker {
     here: Here<Self>,
-    matches: Door,
+    matches: ActorRouter,
     /// Serializes joins without blocking tickets.
-    turn: Rc<Mutex<()>>,
-    waiting: BTreeMap<String, Waiting>,
+    join_lock: Rc<Mutex<()>>,
+    waiting: BTreeMap<String, PendingTicket>,
     /// The ticket of each player.
     tickets: BTreeMap<String, String>,
     /// Groups whose match has yet to be created.
@@ -86,10 +86,10 @@ pub(super) struct Cancel {
     pub(super) ticket: String,
 }
 
-struct Waiting {
+struct PendingTicket {
     ticket: Ticket,
-    entered: Instant,
-    answer: oneshot::Sender<Offer>,
+    queued_at: Instant,
+    reply: oneshot::Sender<Offer>,
     is_grouped: bool,
 }
 
@@ -109,9 +109,9 @@ impl Hosted for Matchmaker {
     }
 
     fn begin(here: Here<Self>, _: Option<()>) -> Self {
-        let matches = Door::new(here.0.cell.kind.of_matches()).timeout(VISIT);
-        let (turn, waiting, tickets) = Default::default();
-        Self { here, matches, turn, waiting, tickets, grouped: None, used_at: Instant::now() }
+        let matches = ActorRouter::new(here.0.cell.kind.match_kind()).timeout(TICKET_TIMEOUT);
+        let (join_lock, waiting, tickets) = Default::default();
+        Self { here, matches, join_lock, waiting, tickets, grouped: None, used_at: Instant::now() }
     }
 
     fn save(&self) {}
@@ -123,12 +123,12 @@ impl Actor for Matchmaker {
     fn started(&mut self, ctx: &mut Context<Self>) {
         let ((grouped, groups), matches, here) = (mpsc::unbounded(), self.matches.clone(), self.here.clone());
         self.grouped = Some(grouped);
-        let begin = move |group: Group| {
+        let create = move |group: Group| {
             let (matches, seating) =
-                (matches.clone(), Seating::of_match(here.id(), group.players.len(), &group.players, true));
-            async move { Group { id: begin_match(&matches, seating).await, ..group } }
+                (matches.clone(), Seating::for_match(here.id(), group.players.len(), &group.players, true));
+            async move { Group { id: create_match(&matches, seating).await, ..group } }
         };
-        ctx.add_stream(groups.map(begin).buffer_unordered(AT_A_TIME));
+        ctx.add_stream(groups.map(create).buffer_unordered(MAX_CONCURRENT_CREATES));
         self.tick(ctx);
     }
 }
@@ -138,17 +138,17 @@ impl Handler<Reserve> for Matchmaker {
 
     fn handle(&mut self, Reserve { player, seats }: Reserve, _: &mut Context<Self>) -> Self::Result {
         self.used_at = Instant::now();
-        let (turn, matches, here, asked) =
-            (Rc::clone(&self.turn), self.matches.clone(), self.here.clone(), self.used_at);
+        let (join_lock, matches, here, received_at) =
+            (Rc::clone(&self.join_lock), self.matches.clone(), self.here.clone(), self.used_at);
         Box::pin(async move {
-            let _turn = turn.lock().await;
+            let _guard = join_lock.lock().await;
             // A player who is still waiting will retry.
-            if asked.elapsed() > VISIT || !here.0.cell.may_act() {
+            if received_at.elapsed() > TICKET_TIMEOUT || !here.0.cell.can_act() {
                 return None;
             }
             match reserve(&matches, here.id(), &player).await {
                 Some(id) => Some(id),
-                None => begin_match(&matches, Seating::of_match(here.id(), seats, &[player], false)).await,
+                None => create_match(&matches, Seating::for_match(here.id(), seats, &[player], false)).await,
             }
         })
     }
@@ -159,20 +159,21 @@ impl Handler<Ticket> for Matchmaker {
 
     fn handle(&mut self, ticket: Ticket, _: &mut Context<Self>) -> Self::Result {
         self.used_at = Instant::now();
-        let (answer, answered) = oneshot::channel();
+        let (reply, offer) = oneshot::channel();
         let is_grouped = self.remove(&ticket.id).is_some_and(|earlier| earlier.is_grouped);
-        let rivals: Vec<String> =
+        let conflicts: Vec<String> =
             ticket.players.iter().filter_map(|player| self.tickets.get(player).cloned()).collect();
-        if let Some(found) = self.offered(&ticket.id) {
-            drop(answer.send(Offer::Match(found)));
-        } else if rivals.iter().any(|rival| self.waiting[rival].waited() < ticket.waited) {
-            drop(answer.send(Offer::Replaced));
+        if let Some(found) = self.stored_offer(&ticket.id) {
+            drop(reply.send(Offer::Match(found)));
+        } else if conflicts.iter().any(|other| self.waiting[other].waited() < ticket.waited) {
+            drop(reply.send(Offer::Replaced));
         } else {
-            self.answer(&rivals, &Offer::Replaced);
+            self.send_offer(&conflicts, &Offer::Replaced);
             self.tickets.extend(ticket.players.iter().map(|player| (player.clone(), ticket.id.clone())));
-            self.waiting.insert(ticket.id.clone(), Waiting { ticket, entered: self.used_at, answer, is_grouped });
+            self.waiting
+                .insert(ticket.id.clone(), PendingTicket { ticket, queued_at: self.used_at, reply, is_grouped });
         }
-        Box::pin(async { answered.await.unwrap_or(Offer::NotYet) })
+        Box::pin(async { offer.await.unwrap_or(Offer::NotYet) })
     }
 }
 
@@ -189,26 +190,31 @@ impl StreamHandler<Group> for Matchmaker {
     fn handle(&mut self, Group { tickets, players, id }: Group, _: &mut Context<Self>) {
         // If a party has left in the meantime, nobody is offered the match. It stays empty and ends by itself.
         let Some(id) = id.filter(|_| tickets.iter().all(|ticket| self.waiting.contains_key(ticket))) else {
-            return self.answer(&tickets, &Offer::NotYet);
+            return self.send_offer(&tickets, &Offer::NotYet);
         };
         let (found, kind) = (Found { id, players }, &self.matches.kind);
         let json = serde_json::to_vec(&found).expect("strings always serialize to JSON");
         for ticket in &tickets {
-            drop(at_once(kind.site.presence.setex(kind.key("offer", ticket), &json, IDLE.as_secs() as i64)));
+            drop(expect_ready(kind.services.presence.setex(
+                kind.key("offer", ticket),
+                &json,
+                IDLE_TIMEOUT.as_secs() as i64,
+            )));
         }
-        self.answer(&tickets, &Offer::Match(found));
+        self.send_offer(&tickets, &Offer::Match(found));
     }
 }
 
 impl Matchmaker {
     fn tick(&mut self, ctx: &mut Context<Self>) {
-        if self.waiting.is_empty() && self.used_at.elapsed() > IDLE {
+        if self.waiting.is_empty() && self.used_at.elapsed() > IDLE_TIMEOUT {
             return ctx.stop();
         }
-        self.send_away();
-        let mut free: Vec<&mut Waiting> = self.waiting.values_mut().filter(|waiting| !waiting.is_grouped).collect();
+        self.return_stale_tickets();
+        let mut free: Vec<&mut PendingTicket> =
+            self.waiting.values_mut().filter(|waiting| !waiting.is_grouped).collect();
         let parties: Vec<Party> = free.iter().map(|waiting| waiting.party()).collect();
-        for members in groups(&parties) {
+        for members in find_groups(&parties) {
             let mut group = Group { tickets: Vec::new(), players: Vec::new(), id: None };
             for at in members {
                 free[at].is_grouped = true;
@@ -217,46 +223,50 @@ impl Matchmaker {
             }
             drop(self.grouped.as_ref().map(|grouped| grouped.unbounded_send(group)));
         }
-        ctx.run_later(TICK, Self::tick);
+        ctx.run_later(TICK_INTERVAL, Self::tick);
     }
 
     /// Returns the ungrouped tickets that have timed out or come from unreachable nodes, or all of them if the
     /// matchmaker is moving. Their nodes resubmit them.
-    fn send_away(&mut self) {
-        let (site, is_moving, mut linked) = (&self.matches.kind.site, self.here.0.cell.is_moving(), BTreeMap::new());
+    fn return_stale_tickets(&mut self) {
+        let (services, is_moving, mut linked) =
+            (&self.matches.kind.services, self.here.0.cell.is_moving(), BTreeMap::new());
         let is_linked = |node: &&NodeId| {
-            **node == site.me || site.presence.shared().read(|state, _| state.is_linked(node)) == Some(true)
+            **node == services.me || services.presence.shared().read(|state, _| state.is_linked(node)) == Some(true)
         };
-        let mut over = Vec::new();
-        for Waiting { ticket, entered, .. } in self.waiting.values().filter(|waiting| !waiting.is_grouped) {
-            if is_moving || entered.elapsed() > VISIT || !*linked.entry(&ticket.node).or_insert_with_key(is_linked) {
-                over.push(ticket.id.clone());
+        let mut stale = Vec::new();
+        for PendingTicket { ticket, queued_at, .. } in self.waiting.values().filter(|waiting| !waiting.is_grouped) {
+            if is_moving
+                || queued_at.elapsed() > TICKET_TIMEOUT
+                || !*linked.entry(&ticket.node).or_insert_with_key(is_linked)
+            {
+                stale.push(ticket.id.clone());
             }
         }
-        self.answer(&over, &Offer::NotYet);
+        self.send_offer(&stale, &Offer::NotYet);
     }
 
-    fn offered(&self, ticket: &str) -> Option<Found> {
+    fn stored_offer(&self, ticket: &str) -> Option<Found> {
         let kind = &self.matches.kind;
-        serde_json::from_slice(&at_once(kind.site.presence.get(kind.key("offer", ticket))).ok()??).ok()
+        serde_json::from_slice(&expect_ready(kind.services.presence.get(kind.key("offer", ticket))).ok()??).ok()
     }
 
-    fn answer(&mut self, tickets: &[String], offer: &Offer) {
+    fn send_offer(&mut self, tickets: &[String], offer: &Offer) {
         for waiting in tickets.iter().filter_map(|ticket| self.remove(ticket)) {
-            drop(waiting.answer.send(offer.clone()));
+            drop(waiting.reply.send(offer.clone()));
         }
     }
 
-    fn remove(&mut self, ticket: &str) -> Option<Waiting> {
+    fn remove(&mut self, ticket: &str) -> Option<PendingTicket> {
         let waiting = self.waiting.remove(ticket)?;
         waiting.ticket.players.iter().for_each(|player| drop(self.tickets.remove(player)));
         Some(waiting)
     }
 }
 
-impl Waiting {
+impl PendingTicket {
     fn waited(&self) -> Duration {
-        self.ticket.waited.saturating_add(self.entered.elapsed())
+        self.ticket.waited.saturating_add(self.queued_at.elapsed())
     }
 
     fn party(&self) -> Party {
@@ -267,16 +277,16 @@ impl Waiting {
 }
 
 /// Reserves a seat in the fullest open match on a reachable host.
-async fn reserve(matches: &Door, pool: &str, player: &str) -> Option<String> {
-    let (kind, matches) = (&matches.kind, matches.timeout(RESERVATION));
-    let (mut open, mut hosts) = (kind.listed("open", pool), kind.hosts());
+async fn reserve(matches: &ActorRouter, pool: &str, player: &str) -> Option<String> {
+    let (kind, matches) = (&matches.kind, matches.timeout(RESERVE_TIMEOUT));
+    let (mut open, mut hosts) = (kind.listed_matches("open", pool), kind.hosts());
     open.sort();
     for (_, id) in open {
         let host = kind.claim(&id).ok()?.map(|claim| claim.node);
         if host.as_ref().is_none_or(|host| hosts.contains(host)) {
-            match matches.call(&id, Call::Seat(SeatCall::Reserve, player), &[]).await {
+            match matches.call(&id, ActorCall::Seat(SeatCall::Reserve, player), &[]).await {
                 Ok(_) => return Some(id),
-                Err(ActorError::NoSuchActor { .. }) => kind.list(pool, &id, None),
+                Err(ActorError::NoSuchActor { .. }) => kind.update_listing(pool, &id, None),
                 Err(ActorError::NoSeat { .. }) => {}
                 Err(_) => hosts.retain(|other| Some(other) != host.as_ref()),
             }
@@ -285,7 +295,7 @@ async fn reserve(matches: &Door, pool: &str, player: &str) -> Option<String> {
     None
 }
 
-async fn begin_match(matches: &Door, seating: Seating) -> Option<String> {
-    let id = matches.kind.site.token();
-    matches.call(&id, Call::Create, &seating.line()).await.ok().map(|_| id)
+async fn create_match(matches: &ActorRouter, seating: Seating) -> Option<String> {
+    let id = matches.kind.services.unique_token();
+    matches.call(&id, ActorCall::Create, &seating.encode()).await.ok().map(|_| id)
 }

@@ -44,11 +44,11 @@ pub struct Found {
 }
 
 /// Cancels a ticket when its caller stops waiting.
-struct Waiting<'a>(&'a ActorRef<Matchmaker>, Option<String>);
+struct TicketGuard<'a>(&'a ActorRef<Matchmaker>, Option<String>);
 
 impl<A: Hosted> Pool<A> {
     pub(super) fn new(matches: Actors<A>, name: &str, seats: usize) -> Self {
-        let matchmaker = Actors::of(matches.door.kind.of_matchmakers()).get(name);
+        let matchmaker = Actors::for_kind(matches.router.kind.matchmaker_kind()).get(name);
         Self { matches, matchmaker, seats, widening: (50, 25) }
     }
 
@@ -67,7 +67,7 @@ impl<A: Hosted> Pool<A> {
     /// [`ActorError::NotReached`] at the [deadline](Actors::timeout), [`ActorError::Invalid`], [`ActorError::Node`].
     pub async fn join(&self, player: impl AsRef<str>) -> Result<Seat<A>, ActorError> {
         let player = player.as_ref().to_owned();
-        self.check(std::slice::from_ref(&player))?;
+        self.check_party(std::slice::from_ref(&player))?;
         let mut backoff = RETRY_BACKOFF;
         let joining = async {
             loop {
@@ -80,7 +80,7 @@ impl<A: Hosted> Pool<A> {
                 sleep(backoff.next_span()).await;
             }
         };
-        Box::pin(timeout(self.matches.door.within, joining)).await.unwrap_or_else(|_| Err(self.not_reached()))
+        Box::pin(timeout(self.matches.router.timeout, joining)).await.unwrap_or_else(|_| Err(self.not_reached()))
     }
 
     /// Queues a party of one or more players, and waits until it is placed in a full match with others of a similar
@@ -90,15 +90,15 @@ impl<A: Hosted> Pool<A> {
     /// [`ActorError::Replaced`]; [`ActorError::NotReached`] when no node hosts the kind; [`ActorError::Invalid`],
     /// [`ActorError::Node`].
     pub async fn queue(&self, party: impl Names, rating: i32) -> Result<Found, ActorError> {
-        let (players, site, since) = (party.names(), &self.matches.door.kind.site, Instant::now());
-        self.check(&players)?;
-        let (id, node, waited) = (site.token(), site.me.clone(), Duration::ZERO);
+        let (players, services, since) = (party.names(), &self.matches.router.kind.services, Instant::now());
+        self.check_party(&players)?;
+        let (id, node, waited) = (services.unique_token(), services.me.clone(), Duration::ZERO);
         let ticket = Ticket { id, node, players, seats: self.seats, rating, widening: self.widening, waited };
-        let (mut waiting, mut backoff) = (Waiting(&self.matchmaker, Some(ticket.id.clone())), RETRY_BACKOFF);
+        let (mut guard, mut backoff) = (TicketGuard(&self.matchmaker, Some(ticket.id.clone())), RETRY_BACKOFF);
         loop {
             match Box::pin(self.ask(Ticket { waited: since.elapsed(), ..ticket.clone() })).await? {
                 Some(Offer::Match(found)) => {
-                    waiting.1 = None;
+                    guard.1 = None;
                     return Ok(found);
                 }
                 Some(Offer::Replaced) => return Err(ActorError::Replaced),
@@ -114,30 +114,32 @@ impl<A: Hosted> Pool<A> {
         Matchmaker: Handler<M>,
         M: Message<Result: DeserializeOwned + Send> + Serialize + Send + 'static,
     {
-        let asked = async {
+        let request = async {
             if self.matchmaker.node().is_none() {
                 self.matchmaker.actors.create(self.matchmaker.id()).await?;
             }
             self.matchmaker.ask(message).await
         };
-        match asked.await {
+        match request.await {
             Ok(reply) => Ok(Some(reply)),
             Err(ActorError::NoSuchActor { id }) => self.matchmaker.actors.create(id).await.map(|_| None),
-            Err(ActorError::NotReached { .. }) if self.matches.door.kind.hosts().is_empty() => Err(self.not_reached()),
+            Err(ActorError::NotReached { .. }) if self.matches.router.kind.hosts().is_empty() => {
+                Err(self.not_reached())
+            }
             Err(ActorError::NotReached { .. } | ActorError::Unknown { .. }) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
     fn not_reached(&self) -> ActorError {
-        let (door, id) = (&self.matches.door, self.matchmaker.id().to_owned());
-        if door.kind.hosts().is_empty() {
-            return door.no_host(&id);
+        let (router, id) = (&self.matches.router, self.matchmaker.id().to_owned());
+        if router.kind.hosts().is_empty() {
+            return router.no_host(&id);
         }
         ActorError::NotReached { id, reason: "the pool found no seat; check the logs of its hosts".to_owned() }
     }
 
-    fn check(&self, party: &[String]) -> Result<(), ActorError> {
+    fn check_party(&self, party: &[String]) -> Result<(), ActorError> {
         let (size, seats) = (party.len(), self.seats);
         if seats > MAX_SEATS || !(1..=seats).contains(&size) {
             let rule = format!(
@@ -153,7 +155,7 @@ impl<A: Hosted> Pool<A> {
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for TicketGuard<'_> {
     fn drop(&mut self) {
         // If this message is lost, the ticket times out.
         drop(self.1.take().map(|ticket| self.0.tell(Cancel { ticket })));

@@ -22,18 +22,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount_presence::{Error, Presence, Reply};
 
-use self::request::Request;
-pub(crate) use self::session::Session;
-pub use crate::server::tokenizer as line;
+use self::request::ConsoleRequest;
+pub(crate) use self::session::AdminSession;
+pub use crate::server::tokenizer;
 use crate::{ClusterPresence, Node};
 #[cfg(feature = "redis")]
 use crate::{MemberState, RedisNode, RedisPresence};
 
 /// How long `SAVE` waits.
-const SAVE_WITHIN: Duration = Duration::from_secs(5);
+const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A node that can execute console commands.
-pub trait Asked: Sync {
+pub trait ConsoleNode: Sync {
     /// The handle that executes data commands.
     type Presence: Presence;
 
@@ -75,13 +75,13 @@ pub trait Asked: Sync {
     fn digest(&self) -> Result<u64, Error>;
 }
 
-impl Asked for Node {
+impl ConsoleNode for Node {
     type Presence = ClusterPresence;
 
     async fn members(&self) -> Result<String, Error> {
         let me = (self.me(), self.stats().cluster.is_out_of_reach);
         let lines = report::members(&me, &self.member_details(), &self.timed_out(), &self.absent_disks());
-        Ok(match self.shortfall() {
+        Ok(match self.quorum_shortfall() {
             Some(shortfall) => lines.replacen('\n', &format!("  {shortfall}\n"), 1),
             None => lines,
         })
@@ -96,12 +96,12 @@ impl Asked for Node {
     }
 
     async fn save(&self, nodes: usize) -> Result<(), String> {
-        self.save(nodes, SAVE_WITHIN).await.map_err(|error| error.to_string())
+        self.save(nodes, SAVE_TIMEOUT).await.map_err(|error| error.to_string())
     }
 
     #[cfg(feature = "resp")]
-    async fn execute_from_table(&self, words: Vec<Bytes>) -> Option<Result<String, Error>> {
-        table::execute(self, words).await
+    async fn execute_from_table(&self, message: Vec<Bytes>) -> Option<Result<String, Error>> {
+        table::execute(self, message).await
     }
 
     fn stats(&self) -> String {
@@ -114,7 +114,7 @@ impl Asked for Node {
 }
 
 #[cfg(feature = "redis")]
-impl Asked for RedisNode {
+impl ConsoleNode for RedisNode {
     type Presence = RedisPresence;
 
     async fn members(&self) -> Result<String, Error> {
@@ -141,29 +141,37 @@ impl Asked for RedisNode {
 ///
 /// # Errors
 /// The errors of the command.
-pub async fn execute<N: Asked>(node: &N, presence: &N::Presence, request: Request) -> Result<String, Error> {
+pub async fn execute<N: ConsoleNode>(
+    node: &N,
+    presence: &N::Presence,
+    request: ConsoleRequest,
+) -> Result<String, Error> {
     Ok(match request {
-        Request::Run(command) => reply::text(&command.execute(presence).await?),
-        Request::RunHomed(command) => reply::text(&command.execute(&presence.atomic()).await?),
-        Request::RunOwned(command) => reply::text(&command.execute(&presence.owned()).await?),
-        Request::Table { words, error, .. } => node.execute_from_table(words).await.unwrap_or(Err(error))?,
-        Request::Members => node.members().await?,
-        Request::Forget(name) => match node.forget(&name) {
-            Ok(()) => reply::text(&Reply::Ok),
-            Err(reason) => reply::error(&format!("ERR cannot forget {}: {reason}", reply::word(name.as_bytes()))),
+        ConsoleRequest::Run(command) => reply::render(&command.execute(presence).await?),
+        ConsoleRequest::RunAtomic(command) => reply::render(&command.execute(&presence.atomic()).await?),
+        ConsoleRequest::RunOwned(command) => reply::render(&command.execute(&presence.owned()).await?),
+        ConsoleRequest::Table { words: message, error, .. } => {
+            node.execute_from_table(message).await.unwrap_or(Err(error))?
+        }
+        ConsoleRequest::Members => node.members().await?,
+        ConsoleRequest::Forget(name) => match node.forget(&name) {
+            Ok(()) => reply::render(&Reply::Ok),
+            Err(reason) => {
+                reply::error(&format!("ERR cannot forget {}: {reason}", reply::quote_if_needed(name.as_bytes())))
+            }
         },
-        Request::Proceed if node.proceed() => reply::text(&Reply::Ok),
-        Request::Proceed => reply::error("ERR this node is not waiting for more nodes, so nothing has changed"),
-        Request::Save(nodes) => match node.save(nodes).await {
-            Ok(()) => reply::text(&Reply::Ok),
+        ConsoleRequest::Proceed if node.proceed() => reply::render(&Reply::Ok),
+        ConsoleRequest::Proceed => reply::error("ERR this node is not waiting for more nodes, so nothing has changed"),
+        ConsoleRequest::Save(nodes) => match node.save(nodes).await {
+            Ok(()) => reply::render(&Reply::Ok),
             Err(reason) => reply::error(&format!("ERR {reason}")),
         },
-        Request::Stats => node.stats(),
-        Request::Digest => format!("\"{:016x}\"\n", node.digest()?),
-        Request::Ping(None) => "PONG\n".to_owned(),
-        Request::Ping(Some(words)) => reply::bulk(&words),
-        Request::Help => report::HELP.to_owned(),
-        Request::Subscribe(..) | Request::Unsubscribe(..) | Request::Quit => reply::error(
+        ConsoleRequest::Stats => node.stats(),
+        ConsoleRequest::Digest => format!("\"{:016x}\"\n", node.digest()?),
+        ConsoleRequest::Ping(None) => "PONG\n".to_owned(),
+        ConsoleRequest::Ping(Some(message)) => reply::bulk(&message),
+        ConsoleRequest::Help => report::HELP.to_owned(),
+        ConsoleRequest::Subscribe(..) | ConsoleRequest::Unsubscribe(..) | ConsoleRequest::Quit => reply::error(
             "ERR subscriptions and QUIT must be handled by the console client, not sent to the node as commands",
         ),
     })

@@ -5,20 +5,20 @@ use std::time::Duration;
 use bytes::Bytes;
 use headcount_cluster::ClusterKey;
 
-use super::line::split;
-use super::request::Request;
+use super::request::ConsoleRequest;
+use super::tokenizer::split;
 use crate::Names;
-use crate::rpc::client::{Caller, ClientError, Then};
+use crate::rpc::client::{ClientError, FailoverPolicy, RpcClient};
 
 /// The name of the console request. Its payload is a command line, and its reply is the text that the node's console
 /// would print.
-pub(crate) const CONSOLE: &str = "console";
+pub(crate) const CONSOLE_REQUEST: &str = "console";
 
 /// The name of the long-poll request for this connection's subscription messages. The node replies once there are any.
-pub(crate) const MESSAGES: &str = "console.messages";
+pub(crate) const MESSAGES_REQUEST: &str = "console.messages";
 
 /// The reply timeout. It is long because a blocking pop may wait indefinitely.
-const WITHIN: Duration = Duration::from_hours(24);
+const REPLY_TIMEOUT: Duration = Duration::from_hours(24);
 
 /// A connection to the console of a running node. Commands and replies are the same as on the standard input of
 /// `headcount node`. If that node leaves gracefully, a console that has never subscribed fails over to another of its
@@ -33,7 +33,7 @@ const WITHIN: Duration = Duration::from_hours(24);
 /// ```
 #[derive(Debug)]
 pub struct RemoteConsole {
-    caller: Caller,
+    client: RpcClient,
 }
 
 impl RemoteConsole {
@@ -46,7 +46,7 @@ impl RemoteConsole {
     /// # Panics
     /// If called outside a tokio runtime.
     pub async fn connect(cluster: &str, key: Option<ClusterKey>, nodes: impl Names) -> Result<Self, ClientError> {
-        Ok(Self { caller: Caller::connect(cluster, key, nodes.names(), Then::FollowGoodbye).await? })
+        Ok(Self { client: RpcClient::connect(cluster, key, nodes.names(), FailoverPolicy::OnLeave).await? })
     }
 
     /// Sends a command line and returns the node's reply. A rejected command also returns `Ok`, with a reply that
@@ -55,10 +55,12 @@ impl RemoteConsole {
     /// # Errors
     /// If no reply is received.
     pub async fn ask(&self, line: impl AsRef<[u8]>) -> Result<String, ClientError> {
-        if split(line.as_ref()).is_ok_and(|words| matches!(Request::parse(&words), Ok(Request::Subscribe(..)))) {
-            self.caller.stay();
+        if split(line.as_ref())
+            .is_ok_and(|args| matches!(ConsoleRequest::parse(&args), Ok(ConsoleRequest::Subscribe(..))))
+        {
+            self.client.disable_failover();
         }
-        let text = self.caller.call(CONSOLE, Bytes::copy_from_slice(line.as_ref()), WITHIN).await?;
+        let text = self.client.call(CONSOLE_REQUEST, Bytes::copy_from_slice(line.as_ref()), REPLY_TIMEOUT).await?;
         Ok(String::from_utf8_lossy(&text).into_owned())
     }
 
@@ -69,7 +71,7 @@ impl RemoteConsole {
     /// [`ClientError::Ended`] if the connection to the node is lost; [`ClientError::Refused`] if there are no
     /// subscriptions.
     pub async fn messages(&self) -> Result<String, ClientError> {
-        match self.caller.call(MESSAGES, Bytes::new(), WITHIN).await {
+        match self.client.call(MESSAGES_REQUEST, Bytes::new(), REPLY_TIMEOUT).await {
             Ok(text) => Ok(String::from_utf8_lossy(&text).into_owned()),
             Err(ClientError::Lost { node, reason }) => Err(ClientError::Ended { node, reason }),
             Err(error) => Err(error),
@@ -78,6 +80,6 @@ impl RemoteConsole {
 
     /// Waits until the connection closes, and returns the reason.
     pub async fn ended(&self) -> ClientError {
-        self.caller.ended().await
+        self.client.ended().await
     }
 }

@@ -9,7 +9,7 @@ use crate::Reply;
 use bytes::Bytes;
 
 /// Formats a reply.
-pub fn text(reply: &Reply) -> String {
+pub fn render(reply: &Reply) -> String {
     match reply {
         Reply::Ok => "OK\n".to_owned(),
         Reply::Integer(number) => integer(*number),
@@ -27,23 +27,23 @@ pub fn error(text: &str) -> String {
 
 /// Formats a bulk string.
 pub fn bulk(value: &[u8]) -> String {
-    format!("{}\n", quoted(value))
+    format!("{}\n", quote(value))
 }
 
 /// Formats a subscribe or unsubscribe confirmation: the action, the topic and the current number of subscriptions.
-pub fn subscription(what: &str, topic: Option<&Bytes>, count: usize) -> String {
+pub fn subscription(action: &str, topic: Option<&Bytes>, count: usize) -> String {
     let topic = topic.map_or_else(|| "(nil)\n".to_owned(), |topic| bulk(topic));
-    list([bulk(what.as_bytes()), topic, integer(count as i64)].into_iter())
+    list([bulk(action.as_bytes()), topic, integer(count as i64)].into_iter())
 }
 
 /// Formats a topic or pattern, quoting it only if it would not otherwise parse back unchanged.
-pub fn word(bytes: &[u8]) -> String {
+pub fn quote_if_needed(bytes: &[u8]) -> String {
     let bare = !bytes.is_empty() && bytes.iter().all(|b| b.is_ascii_graphic() && !matches!(b, b'"' | b'\'' | b'\\'));
-    if bare { bytes.escape_ascii().to_string() } else { quoted(bytes) }
+    if bare { bytes.escape_ascii().to_string() } else { quote(bytes) }
 }
 
 /// Double-quotes bytes, using the escapes of `redis-cli`.
-pub fn quoted(bytes: &[u8]) -> String {
+pub fn quote(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len() + 2);
     text.push('"');
     for &byte in bytes {
@@ -113,17 +113,21 @@ mod tests {
             ),
         ];
         for (reply, expected) in table {
-            assert_eq!(text(&reply), expected);
+            assert_eq!(render(&reply), expected);
         }
     }
 
     #[test]
     fn list_indices_are_right_aligned() {
-        let shown = text(&Reply::Array(all(&["v"; 10])));
-        assert!(shown.starts_with(" 1) \"v\"\n 2) \"v\"\n"), "{shown}");
-        assert!(shown.ends_with(" 9) \"v\"\n10) \"v\"\n"), "{shown}");
-        let shown = text(&Reply::Array(all(&["v"; 100])));
-        assert!(shown.starts_with("  1) \"v\"\n") && shown.contains("\n 99) ") && shown.ends_with("\n100) \"v\"\n"));
+        let rendered = render(&Reply::Array(all(&["v"; 10])));
+        assert!(rendered.starts_with(" 1) \"v\"\n 2) \"v\"\n"), "{rendered}");
+        assert!(rendered.ends_with(" 9) \"v\"\n10) \"v\"\n"), "{rendered}");
+        let rendered = render(&Reply::Array(all(&["v"; 100])));
+        assert!(
+            rendered.starts_with("  1) \"v\"\n")
+                && rendered.contains("\n 99) ")
+                && rendered.ends_with("\n100) \"v\"\n")
+        );
     }
 
     #[test]
@@ -137,14 +141,14 @@ mod tests {
             (b"it's", r#""it's""#),
         ];
         for (value, expected) in table {
-            assert_eq!(quoted(value), expected);
+            assert_eq!(quote(value), expected);
         }
     }
 
     #[test]
     fn quoted_bytes_round_trip_through_the_tokenizer() {
-        let every: Vec<u8> = (0..=255).collect();
-        assert_eq!(super::super::line::split(quoted(&every).as_bytes()), Ok(vec![Bytes::from(every)]));
+        let all_bytes: Vec<u8> = (0..=255).collect();
+        assert_eq!(super::super::tokenizer::split(quote(&all_bytes).as_bytes()), Ok(vec![Bytes::from(all_bytes)]));
     }
 
     #[test]
@@ -152,7 +156,7 @@ mod tests {
         let table: [(&[u8], &str); 5] =
             [(b"chat", "chat"), (b"lobby:*", "lobby:*"), (b"a b", "\"a b\""), (b"", "\"\""), (b"\xff", "\"\\xff\"")];
         for (topic, expected) in table {
-            assert_eq!(word(topic), expected);
+            assert_eq!(quote_if_needed(topic), expected);
         }
     }
 

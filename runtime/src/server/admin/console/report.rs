@@ -36,62 +36,66 @@ Quote values with spaces: \"hello all\" with \\n \\t \\xHH \\\" inside, or 'sing
 pub fn members(
     (me, is_out_of_reach): &(Member, bool),
     others: &[MemberDetails],
-    given_up: &[NodeId],
+    timed_out: &[NodeId],
     absent_disks: &[NodeId],
 ) -> String {
     let all = || std::iter::once(me).chain(others.iter().map(|other| &other.member));
-    let names = all().map(|member| member.node.whole()).chain(given_up.iter().chain(absent_disks).map(NodeId::whole));
-    let name = names.map(str::len).max().unwrap_or(0);
-    let addr = all().map(|member| member.addr.to_string().len()).max().unwrap_or(0);
-    let begin = |member: &Member, state: MemberState| {
-        let (node, at) = (member.node.whole(), member.addr.to_string());
-        format!("{node:name$}  {at:addr$}  {:4}  incarnation {}", state_name(state), member.incarnation)
+    let names = all().map(|member| member.node.whole()).chain(timed_out.iter().chain(absent_disks).map(NodeId::whole));
+    let name_width = names.map(str::len).max().unwrap_or(0);
+    let addr_width = all().map(|member| member.addr.to_string().len()).max().unwrap_or(0);
+    let columns = |member: &Member, state: MemberState| {
+        let (node, address) = (member.node.whole(), member.addr.to_string());
+        format!(
+            "{node:name_width$}  {address:addr_width$}  {:4}  incarnation {}",
+            state_name(state),
+            member.incarnation
+        )
     };
     let mark = if *is_out_of_reach { "(this node)  out of reach" } else { "(this node)" };
-    let mut text = format!("{}  {mark}  version {VERSION}\n", begin(me, MemberState::Up));
+    let mut text = format!("{}  {mark}  version {VERSION}\n", columns(me, MemberState::Up));
     for other in others {
         // Writing to a `String` cannot fail.
-        let _ = writeln!(text, "{}  {}", begin(&other.member, other.state), details(other));
+        let _ = writeln!(text, "{}  {}", columns(&other.member, other.state), link_details(other));
     }
-    let counted = given_up.iter().map(|node| (node, "counts towards the majority until it returns, or for a day"));
-    let awaited = absent_disks.iter().filter(|node| !given_up.contains(node));
-    for (node, why) in counted.chain(awaited.map(|node| (node, "its data file may have newer writes"))) {
-        let (node, nowhere) = (node.whole(), "-");
-        let _ = writeln!(text, "{node:name$}  {nowhere:addr$}  gone  {why}; FORGET removes it");
+    let counted = timed_out.iter().map(|node| (node, "counts towards the majority until it returns, or for a day"));
+    let awaited = absent_disks.iter().filter(|node| !timed_out.contains(node));
+    for (node, reason) in counted.chain(awaited.map(|node| (node, "its data file may have newer writes"))) {
+        let (node, no_addr) = (node.whole(), "-");
+        let _ = writeln!(text, "{node:name_width$}  {no_addr:addr_width$}  gone  {reason}; FORGET removes it");
     }
     text
 }
 
 /// Describes the state of the link to another member in a few words.
-pub fn link(of: &MemberDetails) -> &'static str {
-    match of.linked_for {
-        _ if of.state == MemberState::Down => "silent",
-        _ if of.is_left_out => "out of reach",
-        Some(_) if !of.has_datagrams => "no UDP",
+pub fn link_state(peer: &MemberDetails) -> &'static str {
+    match peer.linked_for {
+        _ if peer.state == MemberState::Down => "silent",
+        _ if peer.is_left_out => "out of reach",
+        Some(_) if !peer.has_datagrams => "no UDP",
         Some(_) => "linked",
         None => "no link",
     }
 }
 
 /// The link state and its measurements, in columns.
-fn details(of: &MemberDetails) -> String {
-    let linked = link(of);
+fn link_details(peer: &MemberDetails) -> String {
+    let linked = link_state(peer);
     let round_trip =
-        of.round_trip.map_or_else(|| "-".to_owned(), |time| format!("{:.1} ms", time.as_secs_f64() * 1000.0));
+        peer.round_trip.map_or_else(|| "-".to_owned(), |time| format!("{:.1} ms", time.as_secs_f64() * 1000.0));
     let clock =
-        of.clock_ahead_ms.map_or_else(|| "-".to_owned(), |ahead_ms| format!("{:+.1} s", ahead_ms as f64 / 1000.0));
-    let since = humantime::format_duration(Duration::from_secs(of.state_for.as_secs()));
-    let version = of.version.as_deref().unwrap_or("-");
+        peer.clock_ahead_ms.map_or_else(|| "-".to_owned(), |ahead_ms| format!("{:+.1} s", ahead_ms as f64 / 1000.0));
+    let since = humantime::format_duration(Duration::from_secs(peer.state_for.as_secs()));
+    let version = peer.version.as_deref().unwrap_or("-");
     format!("{linked:12}  {round_trip:>8}  clock {clock:>6}  for {since}  version {version}")
 }
 
 /// Formats one line per member of a Redis backend, sorted by name. Redis does not store the members' addresses.
 #[cfg(feature = "redis")]
 pub fn redis_members(me: &str, members: &[(RedisMember, MemberState)]) -> String {
-    let name = members.iter().map(|(member, _)| member.name.len()).max().unwrap_or(0);
+    let name_width = members.iter().map(|(member, _)| member.name.len()).max().unwrap_or(0);
     let line = |(member, state): &(RedisMember, MemberState)| {
         let mark = if member.name == me { "  (this node)" } else { "" };
-        format!("{:name$}  -  {:4}  lease {}{mark}\n", member.name, state_name(*state), member.origin)
+        format!("{:name_width$}  -  {:4}  lease {}{mark}\n", member.name, state_name(*state), member.origin)
     };
     members.iter().map(line).collect()
 }
@@ -121,7 +125,7 @@ pub fn state_name(state: MemberState) -> &'static str {
 
 /// Formats a node's statistics as `name:value` lines, like Redis's `INFO`.
 pub fn stats(stats: &NodeStats) -> String {
-    crate::metrics::table::of(stats)
+    crate::metrics::table::entries(stats)
         .iter()
         .map(|(name, value, _)| format!("{name}:{value}\n"))
         .collect::<Vec<_>>()
@@ -141,9 +145,9 @@ mod tests {
             incarnation: Incarnation(0x1f),
             addr: ([127, 0, 0, 1], port).into(),
         };
-        let given_up = [NodeId::new("pod-1").unwrap()];
+        let timed_out = [NodeId::new("pod-1").unwrap()];
         assert_eq!(
-            members(&(member("a", 7946), false), &[], &given_up, &given_up),
+            members(&(member("a", 7946), false), &[], &timed_out, &timed_out),
             format!(
                 "a      127.0.0.1:7946  up    incarnation 1f  (this node)  version {VERSION}\npod-1  -               \
                  gone  counts towards the majority until it returns, or for a day; FORGET removes it\n"

@@ -8,17 +8,17 @@ use std::num::NonZeroUsize;
 
 use bytes::Bytes;
 
-use super::subscriptions::Kind;
+use super::subscriptions::SubscriptionType;
 use crate::{Command, Error};
 
 /// A parsed console command.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Request {
+pub enum ConsoleRequest {
     Run(Command),
-    /// Like [`Request::Run`], but writes ephemeral entries owned by the node.
+    /// Like [`ConsoleRequest::Run`], but writes ephemeral entries owned by the node.
     RunOwned(Command),
-    /// Like [`Request::Run`], but increments atomically on the key's home node.
-    RunHomed(Command),
+    /// Like [`ConsoleRequest::Run`], but increments atomically on the key's home node.
+    RunAtomic(Command),
     /// A command, or a form of one, that only the Redis port's command table has.
     Table {
         words: Vec<Bytes>,
@@ -26,9 +26,9 @@ pub enum Request {
         /// The reply of a node that has no command table.
         error: Error,
     },
-    Subscribe(Kind, Vec<Bytes>),
+    Subscribe(SubscriptionType, Vec<Bytes>),
     /// With no names, unsubscribes from everything of this kind.
-    Unsubscribe(Kind, Vec<Bytes>),
+    Unsubscribe(SubscriptionType, Vec<Bytes>),
     Members,
     /// Removes a node that will not return.
     Forget(String),
@@ -43,14 +43,14 @@ pub enum Request {
     Quit,
 }
 
-impl Request {
+impl ConsoleRequest {
     /// Whether the request must wait until the node is ready, because it could otherwise read incomplete data.
     pub fn needs_ready(&self) -> bool {
         match self {
             Self::Table { needs_ready, .. } => *needs_ready,
             Self::Run(_)
             | Self::RunOwned(_)
-            | Self::RunHomed(_)
+            | Self::RunAtomic(_)
             | Self::Subscribe(..)
             | Self::Digest
             | Self::Save(_) => true,
@@ -69,20 +69,20 @@ impl Request {
     ///
     /// # Errors
     /// [`Error::WrongArity`], and the errors of [`Command::parse`].
-    pub fn parse(words: &[Bytes]) -> Result<Self, Error> {
-        let Some((name, args)) = words.split_first() else { return Err(Error::Syntax) };
+    pub fn parse(parts: &[Bytes]) -> Result<Self, Error> {
+        let Some((name, args)) = parts.split_first() else { return Err(Error::Syntax) };
         let name = String::from_utf8_lossy(name).to_ascii_lowercase();
         let request = match (name.as_str(), args.len()) {
             ("owned", 1..) => Self::RunOwned(Command::parse(args)?),
-            ("homed", 1..) => homed(args)?,
-            ("subscribe", 1..) => Self::Subscribe(Kind::Topic, args.to_vec()),
-            ("psubscribe", 1..) => Self::Subscribe(Kind::Pattern, args.to_vec()),
-            ("unsubscribe", _) => Self::Unsubscribe(Kind::Topic, args.to_vec()),
-            ("punsubscribe", _) => Self::Unsubscribe(Kind::Pattern, args.to_vec()),
+            ("homed", 1..) => parse_atomic(args)?,
+            ("subscribe", 1..) => Self::Subscribe(SubscriptionType::Topic, args.to_vec()),
+            ("psubscribe", 1..) => Self::Subscribe(SubscriptionType::Pattern, args.to_vec()),
+            ("unsubscribe", _) => Self::Unsubscribe(SubscriptionType::Topic, args.to_vec()),
+            ("punsubscribe", _) => Self::Unsubscribe(SubscriptionType::Pattern, args.to_vec()),
             ("members", 0) => Self::Members,
             ("forget", 1) => Self::Forget(String::from_utf8_lossy(&args[0]).into_owned()),
             ("stats" | "info", 0) => Self::Stats,
-            ("info", 1..) => fall_through(words, Error::WrongArity { command: name })?,
+            ("info", 1..) => fall_through(parts, Error::WrongArity { command: name })?,
             ("proceed", 0) => Self::Proceed,
             ("save", 0) => Self::Save(1),
             ("save", 1) => Self::Save(
@@ -99,7 +99,7 @@ impl Request {
             ) => {
                 return Err(Error::WrongArity { command: name });
             }
-            _ => Command::parse(words).map(Self::Run).or_else(|error| fall_through(words, error))?,
+            _ => Command::parse(parts).map(Self::Run).or_else(|error| fall_through(parts, error))?,
         };
         Ok(request)
     }
@@ -108,51 +108,51 @@ impl Request {
 /// Returns a request for the command table if that knows the rejected command, or more forms of it. Otherwise returns
 /// the error.
 #[cfg_attr(not(feature = "resp"), allow(unused_variables))]
-fn fall_through(words: &[Bytes], error: Error) -> Result<Request, Error> {
+fn fall_through(parts: &[Bytes], error: Error) -> Result<ConsoleRequest, Error> {
     #[cfg(feature = "resp")]
-    if let Some(entry) = crate::server::resp::console::lookup(words)
+    if let Some(entry) = crate::server::resp::console::lookup(parts)
         && (matches!(error, Error::UnknownCommand { .. })
             || entry.takes_arguments && matches!(error, Error::WrongArity { .. } | Error::Syntax))
     {
-        return Ok(Request::Table { words: words.to_vec(), needs_ready: entry.needs_ready, error });
+        return Ok(ConsoleRequest::Table { words: parts.to_vec(), needs_ready: entry.needs_ready, error });
     }
     Err(error)
 }
 
 /// Parses the command after `HOMED`. Only counter commands are accepted, because the prefix would not affect others.
-fn homed(args: &[Bytes]) -> Result<Request, Error> {
+fn parse_atomic(args: &[Bytes]) -> Result<ConsoleRequest, Error> {
     let command = Command::parse(args)?;
     if matches!(command, Command::Incrby { .. } | Command::Hincrby { .. } | Command::Hincrbyex { .. }) {
-        return Ok(Request::RunHomed(command));
+        return Ok(ConsoleRequest::RunAtomic(command));
     }
-    let word = String::from_utf8_lossy(&args[0]).to_ascii_lowercase();
-    Err(Error::UnknownCommand { command: format!("homed {word}") })
+    let name = String::from_utf8_lossy(&args[0]).to_ascii_lowercase();
+    Err(Error::UnknownCommand { command: format!("homed {name}") })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn parse(line: &str) -> Result<Request, Error> {
-        let words: Vec<Bytes> = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-        Request::parse(&words)
+    fn parse(line: &str) -> Result<ConsoleRequest, Error> {
+        let parts: Vec<Bytes> = line.split(' ').map(|name| Bytes::copy_from_slice(name.as_bytes())).collect();
+        ConsoleRequest::parse(&parts)
     }
 
     #[test]
     fn console_requests_are_distinguished_from_data_commands() {
         let sadd = Command::Sadd { key: "lobby".into(), members: vec!["alice".into()] };
         let table = [
-            ("SADD lobby alice", Request::Run(sadd.clone())),
-            ("OWNED SADD lobby alice", Request::RunOwned(sadd)),
-            ("subscribe a b", Request::Subscribe(Kind::Topic, vec!["a".into(), "b".into()])),
-            ("UNSUBSCRIBE", Request::Unsubscribe(Kind::Topic, vec![])),
-            ("PSubscribe a*", Request::Subscribe(Kind::Pattern, vec!["a*".into()])),
-            ("MEMBERS", Request::Members),
-            ("FORGET pod-1", Request::Forget("pod-1".into())),
-            ("PING", Request::Ping(None)),
-            ("PING hi", Request::Ping(Some("hi".into()))),
-            ("exit", Request::Quit),
-            ("HELP sadd", Request::Help),
+            ("SADD lobby alice", ConsoleRequest::Run(sadd.clone())),
+            ("OWNED SADD lobby alice", ConsoleRequest::RunOwned(sadd)),
+            ("subscribe a b", ConsoleRequest::Subscribe(SubscriptionType::Topic, vec!["a".into(), "b".into()])),
+            ("UNSUBSCRIBE", ConsoleRequest::Unsubscribe(SubscriptionType::Topic, vec![])),
+            ("PSubscribe a*", ConsoleRequest::Subscribe(SubscriptionType::Pattern, vec!["a*".into()])),
+            ("MEMBERS", ConsoleRequest::Members),
+            ("FORGET pod-1", ConsoleRequest::Forget("pod-1".into())),
+            ("PING", ConsoleRequest::Ping(None)),
+            ("PING hi", ConsoleRequest::Ping(Some("hi".into()))),
+            ("exit", ConsoleRequest::Quit),
+            ("HELP sadd", ConsoleRequest::Help),
         ];
         for (line, expected) in table {
             assert_eq!(parse(line), Ok(expected), "{line}");

@@ -6,62 +6,65 @@
 use bytes::Bytes;
 use tokio::sync::{Mutex, mpsc};
 
-use super::request::Request;
-use super::subscriptions::{Output, Subscriptions};
-use super::{execute, line, reply};
+use super::request::ConsoleRequest;
+use super::subscriptions::{ConsoleSubscriptions, LineSink};
+use super::{execute, reply, tokenizer};
 use crate::{ClusterPresence, Error, Node};
 
 /// The maximum number of subscription lines buffered between polls.
-const MAX_WAITING_LINES: usize = 256;
+const MAX_BUFFERED_LINES: usize = 256;
 
 /// The size at which no more lines are added to a reply.
-const FULL_BYTES: usize = 64 * 1024;
+const MAX_REPLY_BYTES: usize = 64 * 1024;
 
-pub(crate) struct Session {
+pub(crate) struct AdminSession {
     node: Node,
-    subscriptions: Mutex<Subscriptions<ClusterPresence, Waiting>>,
-    brought: Mutex<mpsc::Receiver<String>>,
+    subscriptions: Mutex<ConsoleSubscriptions<ClusterPresence, ChannelSink>>,
+    buffered: Mutex<mpsc::Receiver<String>>,
 }
 
 #[derive(Debug, Clone)]
-struct Waiting(mpsc::Sender<String>);
+struct ChannelSink(mpsc::Sender<String>);
 
-impl Output for Waiting {
-    async fn take(&self, text: String) {
+impl LineSink for ChannelSink {
+    async fn write_lines(&self, text: String) {
         // This fails only if the session has ended.
         let _ = self.0.send(text).await;
     }
 }
 
-impl Session {
+impl AdminSession {
     pub(crate) fn new(node: Node) -> Self {
-        let (bring, brought) = mpsc::channel(MAX_WAITING_LINES);
-        let subscriptions = Subscriptions::new(node.presence(), Waiting(bring));
-        Self { node, subscriptions: Mutex::new(subscriptions), brought: Mutex::new(brought) }
+        let (sender, buffered) = mpsc::channel(MAX_BUFFERED_LINES);
+        let subscriptions = ConsoleSubscriptions::new(node.presence(), ChannelSink(sender));
+        Self { node, subscriptions: Mutex::new(subscriptions), buffered: Mutex::new(buffered) }
     }
 
     /// Executes a command line and returns the reply.
-    pub(crate) async fn answer(&self, line: &[u8]) -> String {
-        let words = match line::split(line) {
-            Ok(words) if words.is_empty() => return String::new(),
-            Ok(words) => words,
+    pub(crate) async fn execute_line(&self, line: &[u8]) -> String {
+        let args = match tokenizer::split(line) {
+            Ok(args) if args.is_empty() => return String::new(),
+            Ok(args) => args,
             Err(unbalanced) => return reply::error(&unbalanced.to_string()),
         };
-        let answer = match Request::parse(&words) {
+        let result = match ConsoleRequest::parse(&args) {
             Ok(request) if request.needs_ready() && !self.node.is_ready() => {
-                let why = self.node.shortfall().map_or_else(|| "is still joining".to_owned(), |it| it.to_string());
-                return reply::error(&format!("LOADING this node {why}; use a node that is ready"));
+                let reason = self
+                    .node
+                    .quorum_shortfall()
+                    .map_or_else(|| "is still joining".to_owned(), |shortfall| shortfall.to_string());
+                return reply::error(&format!("LOADING this node {reason}; use a node that is ready"));
             }
             Ok(request) => self.execute(request).await,
             Err(error) => Err(error),
         };
-        answer.unwrap_or_else(|error| reply::error(&error.to_string()))
+        result.unwrap_or_else(|error| reply::error(&error.to_string()))
     }
 
-    async fn execute(&self, request: Request) -> Result<String, Error> {
+    async fn execute(&self, request: ConsoleRequest) -> Result<String, Error> {
         match request {
-            Request::Subscribe(kind, topics) => self.subscriptions.lock().await.add(kind, topics).await,
-            Request::Unsubscribe(kind, topics) => Ok(self.subscriptions.lock().await.remove(kind, topics).await),
+            ConsoleRequest::Subscribe(kind, topics) => self.subscriptions.lock().await.add(kind, topics).await,
+            ConsoleRequest::Unsubscribe(kind, topics) => Ok(self.subscriptions.lock().await.remove(kind, topics).await),
             request => execute(&self.node, &self.node.presence(), request).await,
         }
     }
@@ -69,13 +72,13 @@ impl Session {
     /// Waits for subscription lines, each of which is returned once. Returns `None` if nothing is buffered and there
     /// are no subscriptions.
     pub(crate) async fn messages(&self) -> Option<Bytes> {
-        let mut brought = self.brought.lock().await;
-        if brought.is_empty() && self.subscriptions.lock().await.is_empty() {
+        let mut buffered = self.buffered.lock().await;
+        if buffered.is_empty() && self.subscriptions.lock().await.is_empty() {
             return None;
         }
-        let mut text = brought.recv().await?;
-        while text.len() < FULL_BYTES
-            && let Ok(more) = brought.try_recv()
+        let mut text = buffered.recv().await?;
+        while text.len() < MAX_REPLY_BYTES
+            && let Ok(more) = buffered.try_recv()
         {
             text += &more;
         }

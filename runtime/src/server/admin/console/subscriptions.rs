@@ -12,21 +12,21 @@ use super::reply;
 use crate::{Error, Event, Presence, Subscription};
 
 /// The destination of a console's output.
-pub trait Output: Clone + Send + 'static {
+pub trait LineSink: Clone + Send + 'static {
     /// Writes lines, waiting while the reader is too far behind.
-    fn take(&self, text: String) -> impl Future<Output = ()> + Send;
+    fn write_lines(&self, text: String) -> impl Future<Output = ()> + Send;
 }
 
 /// Whether a subscription is to a topic or a pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
+pub enum SubscriptionType {
     Topic,
     Pattern,
 }
 
-impl Kind {
+impl SubscriptionType {
     /// Redis's name for the subscribe confirmation.
-    fn begun(self) -> &'static str {
+    fn subscribe_name(self) -> &'static str {
         match self {
             Self::Topic => "subscribe",
             Self::Pattern => "psubscribe",
@@ -34,7 +34,7 @@ impl Kind {
     }
 
     /// Redis's name for the unsubscribe confirmation.
-    fn ended(self) -> &'static str {
+    fn unsubscribe_name(self) -> &'static str {
         match self {
             Self::Topic => "unsubscribe",
             Self::Pattern => "punsubscribe",
@@ -44,13 +44,13 @@ impl Kind {
 
 /// All subscriptions of a console.
 #[derive(Debug)]
-pub struct Subscriptions<P, O> {
+pub struct ConsoleSubscriptions<P, O> {
     presence: P,
     output: O,
-    tasks: BTreeMap<(Kind, Bytes), AbortOnDropHandle<()>>,
+    tasks: BTreeMap<(SubscriptionType, Bytes), AbortOnDropHandle<()>>,
 }
 
-impl<P: Presence, O: Output> Subscriptions<P, O> {
+impl<P: Presence, O: LineSink> ConsoleSubscriptions<P, O> {
     /// Creates an empty set of subscriptions.
     pub fn new(presence: P, output: O) -> Self {
         Self { presence, output, tasks: BTreeMap::new() }
@@ -60,27 +60,27 @@ impl<P: Presence, O: Output> Subscriptions<P, O> {
     ///
     /// # Errors
     /// The errors of [`Presence::subscribe`]. Subscriptions made before the error remain active.
-    pub async fn add(&mut self, kind: Kind, topics: Vec<Bytes>) -> Result<String, Error> {
+    pub async fn add(&mut self, kind: SubscriptionType, topics: Vec<Bytes>) -> Result<String, Error> {
         let mut text = String::new();
         for topic in topics {
             if !self.tasks.contains_key(&(kind, topic.clone())) {
                 let subscription = match kind {
-                    Kind::Topic => self.presence.subscribe(&topic).await?,
-                    Kind::Pattern => self.presence.psubscribe(&topic).await?,
+                    SubscriptionType::Topic => self.presence.subscribe(&topic).await?,
+                    SubscriptionType::Pattern => self.presence.psubscribe(&topic).await?,
                 };
                 let task = tokio::spawn(forward(subscription, topic.clone(), self.output.clone()));
                 self.tasks.insert((kind, topic.clone()), AbortOnDropHandle::new(task));
             }
-            text += &reply::subscription(kind.begun(), Some(&topic), self.tasks.len());
+            text += &reply::subscription(kind.subscribe_name(), Some(&topic), self.tasks.len());
         }
         Ok(text)
     }
 
     /// Unsubscribes from `topics`, or from everything of this kind if it is empty. Returns the formatted confirmations.
-    pub async fn remove(&mut self, kind: Kind, topics: Vec<Bytes>) -> String {
+    pub async fn remove(&mut self, kind: SubscriptionType, topics: Vec<Bytes>) -> String {
         let topics = if topics.is_empty() { self.topics(kind) } else { topics };
         if topics.is_empty() {
-            return reply::subscription(kind.ended(), None, self.tasks.len());
+            return reply::subscription(kind.unsubscribe_name(), None, self.tasks.len());
         }
         let mut text = String::new();
         for topic in topics {
@@ -89,7 +89,7 @@ impl<P: Presence, O: Output> Subscriptions<P, O> {
                 // Wait until the subscription is dropped, so that no message follows the confirmation.
                 let _ = task.await;
             }
-            text += &reply::subscription(kind.ended(), Some(&topic), self.tasks.len());
+            text += &reply::subscription(kind.unsubscribe_name(), Some(&topic), self.tasks.len());
         }
         text
     }
@@ -106,29 +106,34 @@ impl<P: Presence, O: Output> Subscriptions<P, O> {
         }
     }
 
-    fn topics(&self, kind: Kind) -> Vec<Bytes> {
+    fn topics(&self, kind: SubscriptionType) -> Vec<Bytes> {
         self.tasks.keys().filter(|(k, _)| *k == kind).map(|(_, topic)| topic.clone()).collect()
     }
 }
 
 /// Writes a subscription's events to the output until the subscription ends.
-async fn forward(mut subscription: Subscription, subscribed: Bytes, output: impl Output) {
+async fn forward(mut subscription: Subscription, subscribed: Bytes, output: impl LineSink) {
     while let Some(event) = subscription.recv().await {
-        output.take(line(&event, &subscribed)).await;
+        output.write_lines(format_event(&event, &subscribed)).await;
     }
 }
 
-fn line(event: &Event, subscribed: &[u8]) -> String {
+fn format_event(event: &Event, subscribed: &[u8]) -> String {
     match event {
         Event::Message { topic, pattern: None, payload } => {
-            format!("message {} {}\n", reply::word(topic), reply::quoted(payload))
+            format!("message {} {}\n", reply::quote_if_needed(topic), reply::quote(payload))
         }
         Event::Message { topic, pattern: Some(pattern), payload } => {
-            format!("pmessage {} {} {}\n", reply::word(pattern), reply::word(topic), reply::quoted(payload))
+            format!(
+                "pmessage {} {} {}\n",
+                reply::quote_if_needed(pattern),
+                reply::quote_if_needed(topic),
+                reply::quote(payload)
+            )
         }
-        Event::Gap { missed: Some(missed) } => format!("gap {} {missed}\n", reply::word(subscribed)),
-        Event::Gap { missed: None } => format!("gap {} unknown\n", reply::word(subscribed)),
-        other => format!("event {} {other:?}\n", reply::word(subscribed)),
+        Event::Gap { missed: Some(missed) } => format!("gap {} {missed}\n", reply::quote_if_needed(subscribed)),
+        Event::Gap { missed: None } => format!("gap {} unknown\n", reply::quote_if_needed(subscribed)),
+        other => format!("event {} {other:?}\n", reply::quote_if_needed(subscribed)),
     }
 }
 
@@ -143,9 +148,9 @@ mod tests {
             pattern: pattern.map(Bytes::from),
             payload: "hello\nall".into(),
         };
-        assert_eq!(line(&message(None), b"chat"), "message chat \"hello\\nall\"\n");
-        assert_eq!(line(&message(Some("ch*")), b"ch*"), "pmessage ch* chat \"hello\\nall\"\n");
-        assert_eq!(line(&Event::Gap { missed: Some(12) }, b"chat"), "gap chat 12\n");
-        assert_eq!(line(&Event::Gap { missed: None }, b"chat"), "gap chat unknown\n");
+        assert_eq!(format_event(&message(None), b"chat"), "message chat \"hello\\nall\"\n");
+        assert_eq!(format_event(&message(Some("ch*")), b"ch*"), "pmessage ch* chat \"hello\\nall\"\n");
+        assert_eq!(format_event(&Event::Gap { missed: Some(12) }, b"chat"), "gap chat 12\n");
+        assert_eq!(format_event(&Event::Gap { missed: None }, b"chat"), "gap chat unknown\n");
     }
 }

@@ -26,7 +26,7 @@ fn format(input: &mut &[u8], is_raw: bool) -> Option<String> {
         b'+' => format!("{line}\n"),
         b'-' => reply::error(&line),
         b':' => reply::integer(line.parse().ok()?),
-        b'$' | b'*' if line == "-1" => reply::text(&crate::Reply::Nil),
+        b'$' | b'*' if line == "-1" => reply::render(&crate::Reply::Nil),
         b'$' => {
             let (value, rest) = input.split_at_checked(line.parse().ok()?)?;
             *input = rest.strip_prefix(b"\r\n")?;

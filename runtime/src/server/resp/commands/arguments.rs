@@ -2,24 +2,24 @@
 
 use std::ops::Range;
 
-use headcount_presence::integer::integer;
+use headcount_presence::integer::parse_integer;
 
 use crate::server::resp::context::Args;
-use crate::server::resp::error::{Outcome, Refusal};
+use crate::server::resp::error::{ErrorReply, RespResult};
 
 /// The longest option.
-const OPTION_BYTES: usize = 24;
+const MAX_OPTION_BYTES: usize = 24;
 
 /// A lowercased argument for matching against options. An argument that is too long to be an option becomes empty.
-pub(super) struct Lower([u8; OPTION_BYTES], usize);
+pub(super) struct Lowercase([u8; MAX_OPTION_BYTES], usize);
 
-impl Lower {
-    pub(super) fn of(word: &[u8]) -> Self {
-        let mut lower = [0; OPTION_BYTES];
-        let Some(place) = lower.get_mut(..word.len()) else { return Self(lower, 0) };
-        place.copy_from_slice(word);
-        place.make_ascii_lowercase();
-        Self(lower, word.len())
+impl Lowercase {
+    pub(super) fn new(arg: &[u8]) -> Self {
+        let mut lower = [0; MAX_OPTION_BYTES];
+        let Some(prefix) = lower.get_mut(..arg.len()) else { return Self(lower, 0) };
+        prefix.copy_from_slice(arg);
+        prefix.make_ascii_lowercase();
+        Self(lower, arg.len())
     }
 
     pub(super) fn as_str(&self) -> &str {
@@ -31,23 +31,23 @@ impl Lower {
 pub(super) struct Options<'a>(pub(super) Args<'a>);
 
 impl<'a> Options<'a> {
-    pub(super) fn next(&mut self) -> Option<Lower> {
-        self.0.split_off_first().map(|word| Lower::of(word))
+    pub(super) fn next(&mut self) -> Option<Lowercase> {
+        self.0.split_off_first().map(|arg| Lowercase::new(arg))
     }
 
-    pub(super) fn value(&mut self) -> Outcome<&'a [u8]> {
-        self.0.split_off_first().copied().ok_or(Refusal::SYNTAX)
+    pub(super) fn value(&mut self) -> RespResult<&'a [u8]> {
+        self.0.split_off_first().copied().ok_or(ErrorReply::SYNTAX)
     }
 }
 
 /// Parses an integer of at least `min`, or fails with `message`.
-pub(super) fn at_least(least: usize, word: &[u8], refusal: &'static str) -> Outcome<usize> {
-    let number = integer(word).ok().and_then(|number| usize::try_from(number).ok());
-    number.filter(|number| *number >= least).ok_or_else(|| refusal.into())
+pub(super) fn parse_at_least(min: usize, arg: &[u8], message: &'static str) -> RespResult<usize> {
+    let number = parse_integer(arg).ok().and_then(|number| usize::try_from(number).ok());
+    number.filter(|number| *number >= min).ok_or_else(|| message.into())
 }
 
 /// Converts inclusive `start` and `stop` indices into a range within `len`. Negative indices count from the end.
-pub(super) fn span(start: i64, stop: i64, len: usize) -> Range<usize> {
+pub(super) fn index_range(start: i64, stop: i64, len: usize) -> Range<usize> {
     let from_head = |index: i64| if index < 0 { index.saturating_add(len as i64) } else { index };
     let clamp = |index: i64| index.clamp(0, len as i64) as usize;
     let start = clamp(from_head(start));
@@ -55,11 +55,11 @@ pub(super) fn span(start: i64, stop: i64, len: usize) -> Range<usize> {
 }
 
 /// A floating-point number that is not NaN.
-pub(super) fn float(word: &[u8]) -> Option<f64> {
-    std::str::from_utf8(word).ok()?.parse().ok().filter(|number: &f64| !number.is_nan())
+pub(super) fn parse_float(arg: &[u8]) -> Option<f64> {
+    std::str::from_utf8(arg).ok()?.parse().ok().filter(|number: &f64| !number.is_nan())
 }
 
-pub(super) fn check_count(args: Args<'_>, limit: usize) -> Outcome {
+pub(super) fn check_arg_count(args: Args<'_>, limit: usize) -> RespResult {
     if args.len() > limit {
         let (what, count, name) = ("arguments", args.len(), "max_arguments");
         return Err(headcount_presence::Error::TooMany { what, count, limit, name }.into());

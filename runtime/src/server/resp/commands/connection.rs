@@ -1,19 +1,19 @@
 //! Connection setup and teardown commands.
 
-use headcount_presence::integer::integer;
+use headcount_presence::integer::parse_integer;
 use tokio::time::Instant;
 
 use super::arguments::Options;
-use super::client::label;
+use super::client::parse_label;
 use crate::server::resp::REDIS_VERSION;
 use crate::server::resp::auth::DEFAULT_USER;
 use crate::server::resp::context::Args;
-use crate::server::resp::error::{Outcome, Refusal, shown};
-use crate::server::resp::replies::{Protocol, Status};
+use crate::server::resp::error::{ErrorReply, RespResult, excerpt};
+use crate::server::resp::replies::{Protocol, SimpleString};
 use crate::server::resp::session::{ReplyMode, Session};
 
-pub(super) fn hello(session: &mut Session, args: Args<'_>) -> Outcome {
-    let protocol = match args.first().map(|version| integer(version)) {
+pub(super) fn hello(session: &mut Session, args: Args<'_>) -> RespResult {
+    let protocol = match args.first().map(|version| parse_integer(version)) {
         None => session.out.protocol,
         Some(Ok(2)) => Protocol::Resp2,
         Some(Ok(3)) => Protocol::Resp3,
@@ -24,104 +24,108 @@ pub(super) fn hello(session: &mut Session, args: Args<'_>) -> Outcome {
     while let (given @ [_, ..], Some(option)) = (options.0, options.next()) {
         match (option.as_str(), options.0.len()) {
             ("auth", 2..) => login = Some((options.value()?, options.value()?)),
-            ("setname", 1..) => name = Some(label("Client names", options.value()?)?),
-            _ => return Err(format!("ERR Syntax error in HELLO option '{}'", shown(given[0])).into()),
+            ("setname", 1..) => name = Some(parse_label("Client names", options.value()?)?),
+            _ => return Err(format!("ERR Syntax error in HELLO option '{}'", excerpt(given[0])).into()),
         }
     }
     if let Some((user, password)) = login {
         log_in(session, user, password)?;
     }
-    if !session.is_admitted() {
+    if !session.is_authenticated() {
         return Err("NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> \
                     AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol \
                     version at the same time"
             .into());
     }
     if let Some(name) = name {
-        session.client.about.lock().name = name;
+        session.client.info.lock().name = name;
     }
-    speak(session, protocol);
+    set_protocol(session, protocol);
     let out = session.out.map(7);
-    out.flat([("server", "redis"), ("version", REDIS_VERSION)])?;
-    out.flat([("proto", protocol.number()), ("id", session.client.id as usize)])?;
-    out.flat([("mode", "standalone"), ("role", "master")])?;
-    out.flat([("modules", Vec::<()>::new())])
+    out.put_flat([("server", "redis"), ("version", REDIS_VERSION)])?;
+    out.put_flat([("proto", protocol.version()), ("id", session.client.id as usize)])?;
+    out.put_flat([("mode", "standalone"), ("role", "master")])?;
+    out.put_flat([("modules", Vec::<()>::new())])
 }
 
-fn speak(session: &mut Session, protocol: Protocol) {
+fn set_protocol(session: &mut Session, protocol: Protocol) {
     session.out.protocol = protocol;
-    session.client.collect(&mut session.out);
+    session.client.drain_messages(&mut session.out);
 }
 
-pub(super) fn auth(session: &mut Session, args: Args<'_>) -> Outcome {
+pub(super) fn auth(session: &mut Session, args: Args<'_>) -> RespResult {
     match args {
-        [_] if session.door.users.is_open() => Err("ERR AUTH <password> called without any password configured for \
+        [_] if session.server.users.allows_anonymous() => {
+            Err("ERR AUTH <password> called without any password configured for \
                                                     the default user. Are you sure your configuration is correct?"
-            .into()),
+                .into())
+        }
         [password] => log_in(session, DEFAULT_USER.as_bytes(), password),
         [user, password] => log_in(session, user, password),
-        _ => Err(Refusal::SYNTAX),
+        _ => Err(ErrorReply::SYNTAX),
     }?;
     session.out.put(())
 }
 
-fn log_in(session: &mut Session, user: &[u8], password: &[u8]) -> Outcome {
-    if !session.door.users.admit(user, password) {
-        session.door.note_wrong_login(&session.client.from());
+fn log_in(session: &mut Session, user: &[u8], password: &[u8]) -> RespResult {
+    if !session.server.users.authenticate(user, password) {
+        session.server.record_failed_login(&session.client.peer_addr());
         return Err("WRONGPASS invalid username-password pair or user is disabled.".into());
     }
-    session.stranger_since = None;
-    session.client.about.lock().user = String::from_utf8_lossy(user).into_owned();
+    session.unauthenticated_since = None;
+    session.client.info.lock().user = String::from_utf8_lossy(user).into_owned();
     Ok(())
 }
 
-pub(super) fn acl(session: &mut Session, args: Args<'_>) -> Outcome {
+pub(super) fn acl(session: &mut Session, args: Args<'_>) -> RespResult {
     match args {
-        [what] if what.eq_ignore_ascii_case(b"whoami") => session.out.put(session.client.about.lock().user.as_str()),
-        _ => Err(Refusal::subcommand("ACL", args[0], "WHOAMI; configure users with the setting resp.users")),
+        [subcommand] if subcommand.eq_ignore_ascii_case(b"whoami") => {
+            session.out.put(session.client.info.lock().user.as_str())
+        }
+        _ => Err(ErrorReply::unknown_subcommand("ACL", args[0], "WHOAMI; configure users with the setting resp.users")),
     }
 }
 
-pub(super) fn ping(session: &mut Session, args: Args<'_>) -> Outcome {
-    match (args, session.is_only_listening()) {
-        ([], false) => session.out.put(Status("PONG")),
-        ([word], false) => session.out.put(*word),
+pub(super) fn ping(session: &mut Session, args: Args<'_>) -> RespResult {
+    match (args, session.is_subscriber_mode()) {
+        ([], false) => session.out.put(SimpleString("PONG")),
+        ([message], false) => session.out.put(*message),
         ([] | [_], true) => session.out.put(("pong", args.first().copied().unwrap_or_default())),
-        _ => Err(Refusal::arity("ping")),
+        _ => Err(ErrorReply::wrong_arity("ping")),
     }
 }
 
-pub(super) fn select(session: &mut Session, args: Args<'_>) -> Outcome {
+pub(super) fn select(session: &mut Session, args: Args<'_>) -> RespResult {
     check_database(session, args[0])?;
     session.is_select_refused = false;
     session.out.put(())
 }
 
 /// Refuses any database but 0. Many clients ignore that error, so the session also loses its access to keys.
-pub(in crate::server::resp) fn check_database(session: &mut Session, index: &[u8]) -> Outcome {
-    let refusal = match integer(index) {
+pub(in crate::server::resp) fn check_database(session: &mut Session, index: &[u8]) -> RespResult {
+    let rejection = match parse_integer(index) {
         Ok(0) => return Ok(()),
         Ok(_) => "ERR DB index is out of range: headcount has one database. Use 0, and give the keys a prefix".into(),
         Err(error) => error.into(),
     };
     session.is_select_refused = true;
-    Err(refusal)
+    Err(rejection)
 }
 
-pub(super) fn quit(session: &mut Session, _: Args<'_>) -> Outcome {
-    session.is_over = true;
+pub(super) fn quit(session: &mut Session, _: Args<'_>) -> RespResult {
+    session.is_closed = true;
     session.out.put(())
 }
 
-pub(super) fn reset(session: &mut Session, _: Args<'_>) -> Outcome {
+pub(super) fn reset(session: &mut Session, _: Args<'_>) -> RespResult {
     session.transaction = None;
     session.reply_mode = ReplyMode::On;
     session.is_select_refused = false;
     session.is_watch_refused = false;
     session.subscriptions.clear();
-    speak(session, Protocol::Resp2);
-    session.stranger_since = (!session.door.users.is_open()).then(Instant::now);
-    let mut about = session.client.about.lock();
-    (about.name, about.user) = (String::new(), DEFAULT_USER.to_owned());
-    session.out.put(Status("RESET"))
+    set_protocol(session, Protocol::Resp2);
+    session.unauthenticated_since = (!session.server.users.allows_anonymous()).then(Instant::now);
+    let mut info = session.client.info.lock();
+    (info.name, info.user) = (String::new(), DEFAULT_USER.to_owned());
+    session.out.put(SimpleString("RESET"))
 }

@@ -1,79 +1,88 @@
 //! Commands on hashes.
 
 use headcount_presence::Owner;
-use headcount_presence::door::{Answer, Edit, HomedCommand, Only};
+use headcount_presence::internal::{AtomicCommand, AtomicReply, Edit, WriteCondition};
 
-use super::scan::{draw, draw_options};
-use crate::server::resp::context::{Args, Read, Write};
-use crate::server::resp::error::{Outcome, Refusal};
+use super::scan::{parse_sample_args, sample};
+use crate::server::resp::context::{Args, ReadContext, WriteContext};
+use crate::server::resp::error::{ErrorReply, RespResult};
 
-pub(super) fn hget(call: Read<'_>, args: Args<'_>) -> Outcome {
+pub(super) fn hget(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     call.out.put(call.state.hash(args[0], call.now)?.get(args[1]))
 }
 
-pub(super) fn hmget(call: Read<'_>, args: Args<'_>) -> Outcome {
+pub(super) fn hmget(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     let (hash, fields) = (call.state.hash(args[0], call.now)?, &args[1..]);
-    call.out.array(fields.len()).each(fields.iter().map(|field| hash.get(field)))
+    call.out.array(fields.len()).put_all(fields.iter().map(|field| hash.get(field)))
 }
 
-pub(super) fn hgetall(call: Read<'_>, args: Args<'_>) -> Outcome {
+pub(super) fn hgetall(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     let hash = call.state.hash(args[0], call.now)?;
-    call.out.map(hash.len()).flat(hash.iter())
+    call.out.map(hash.len()).put_flat(hash.iter())
 }
 
-pub(super) fn hkeys(call: Read<'_>, args: Args<'_>) -> Outcome {
+pub(super) fn hkeys(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     let hash = call.state.hash(args[0], call.now)?;
-    call.out.array(hash.len()).each(hash.iter().map(|(field, _)| field))
+    call.out.array(hash.len()).put_all(hash.iter().map(|(field, _)| field))
 }
 
-pub(super) fn hvals(call: Read<'_>, args: Args<'_>) -> Outcome {
+pub(super) fn hvals(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     let hash = call.state.hash(args[0], call.now)?;
-    call.out.array(hash.len()).each(hash.iter().map(|(_, value)| value))
+    call.out.array(hash.len()).put_all(hash.iter().map(|(_, value)| value))
 }
 
-pub(super) fn hlen(call: Read<'_>, args: Args<'_>) -> Outcome {
+pub(super) fn hlen(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     call.out.put(call.state.hlen(args[0], call.now)?)
 }
 
-pub(super) fn hexists(call: Read<'_>, args: Args<'_>) -> Outcome {
+pub(super) fn hexists(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     call.out.put(call.state.hexists(args[0], args[1], call.now)?)
 }
 
-pub(super) fn hstrlen(call: Read<'_>, args: Args<'_>) -> Outcome {
+pub(super) fn hstrlen(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     call.out.put(call.state.hash(args[0], call.now)?.get(args[1]).map_or(0, |value| value.len()))
 }
 
-pub(super) fn hrandfield(call: Read<'_>, args: Args<'_>) -> Outcome {
-    let options = (args.len() > 1).then(|| draw_options(&args[1..], "withvalues")).transpose()?;
+pub(super) fn hrandfield(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
+    let options = (args.len() > 1).then(|| parse_sample_args(&args[1..], "withvalues")).transpose()?;
     let hash = call.state.hash(args[0], call.now)?;
-    let Some((count, with_values)) = options else { return call.out.put(hash.draw(call.rng).map(|(field, _)| field)) };
-    let drawn = draw(hash, count, call.rng).into_iter();
-    if with_values { call.out.pairs(drawn) } else { call.out.array(drawn.len()).each(drawn.map(|(field, _)| field)) }
+    let Some((count, with_values)) = options else {
+        return call.out.put(hash.random(call.rng).map(|(field, _)| field));
+    };
+    let sampled = sample(hash, count, call.rng).into_iter();
+    if with_values {
+        call.out.put_pairs(sampled)
+    } else {
+        call.out.array(sampled.len()).put_all(sampled.map(|(field, _)| field))
+    }
 }
 
-pub(super) fn hset(mut call: Write<'_>, args: Args<'_>) -> Outcome {
+pub(super) fn hset(mut call: WriteContext<'_>, args: Args<'_>) -> RespResult {
     let added = set_fields(&mut call, args)?;
     call.out.put(added)
 }
 
-pub(super) fn hmset(mut call: Write<'_>, args: Args<'_>) -> Outcome {
+pub(super) fn hmset(mut call: WriteContext<'_>, args: Args<'_>) -> RespResult {
     set_fields(&mut call, args)?;
     call.out.put(())
 }
 
 #[inline]
-fn set_fields(call: &mut Write<'_>, args: Args<'_>) -> Outcome<usize> {
+fn set_fields(call: &mut WriteContext<'_>, args: Args<'_>) -> RespResult<usize> {
     if args.len().is_multiple_of(2) {
-        return Err(Refusal::arity(call.name));
+        return Err(ErrorReply::wrong_arity(call.name));
     }
     Ok(call.state.replica.hset(Owner::SHARED, args[0], &args[1..], call.now)?)
 }
 
-pub(super) fn hdel(call: Write<'_>, args: Args<'_>) -> Outcome {
+pub(super) fn hdel(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
     call.out.put(call.state.replica.hdel(args[0], &args[1..], call.now)?)
 }
 
-pub(super) fn hsetnx(call: Write<'_>, args: Args<'_>) -> Outcome {
-    let edit = Edit::SetField { field: args[1].into(), value: Some(args[2].into()), only: Only::IF_MISSING };
-    call.at_home(HomedCommand::Edit { key: args[0].into(), edit }, |out, former| out.put(former == Answer::Nil))
+pub(super) fn hsetnx(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
+    let edit =
+        Edit::SetField { field: args[1].into(), value: Some(args[2].into()), condition: WriteCondition::IF_MISSING };
+    call.execute_atomic(AtomicCommand::Edit { key: args[0].into(), edit }, |out, previous| {
+        out.put(previous == AtomicReply::Nil)
+    })
 }

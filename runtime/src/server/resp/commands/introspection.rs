@@ -1,40 +1,41 @@
 //! `COMMAND`: introspection of the command table, used by clients and `redis-cli`.
 
-use super::arguments::Lower;
+use super::arguments::Lowercase;
 use super::table::COMMANDS;
-use super::{Command, Keys, Run, Traits, find};
+use super::{CommandFlags, CommandHandler, CommandSpec, KeySpec, find};
 use crate::server::resp::context::Args;
-use crate::server::resp::error::{Outcome, Refusal};
-use crate::server::resp::replies::{Replies, Reply, Status};
+use crate::server::resp::error::{ErrorReply, RespResult};
+use crate::server::resp::replies::{ReplyWriter, SimpleString, ToResp};
 use crate::server::resp::session::Session;
 
-pub(super) fn command(session: &mut Session, args: Args<'_>) -> Outcome {
+pub(super) fn command(session: &mut Session, args: Args<'_>) -> RespResult {
     let (out, all) = (&mut session.out, COMMANDS.iter());
-    let Some((what, rest)) = args.split_first() else { return out.array(all.len()).each(all) };
-    match (Lower::of(what).as_str(), rest) {
+    let Some((subcommand, rest)) = args.split_first() else { return out.array(all.len()).put_all(all) };
+    match (Lowercase::new(subcommand).as_str(), rest) {
         ("count", []) => out.put(all.len()),
-        ("list", []) => out.array(all.len()).each(all.map(|command| command.name)),
-        ("info", []) => out.array(all.len()).each(all),
-        ("info", names) => out.array(names.len()).each(names.iter().map(|name| find(name))),
+        ("list", []) => out.array(all.len()).put_all(all.map(|command| command.name)),
+        ("info", []) => out.array(all.len()).put_all(all),
+        ("info", names) => out.array(names.len()).put_all(names.iter().map(|name| find(name))),
         // redis-cli then falls back to its built-in help.
-        _ => Err(Refusal::subcommand("COMMAND", what, "COUNT, LIST and INFO")),
+        _ => Err(ErrorReply::unknown_subcommand("COMMAND", subcommand, "COUNT, LIST and INFO")),
     }
 }
 
-impl Reply for &Command {
-    fn write(self, out: &mut Replies) -> Outcome {
+impl ToResp for &CommandSpec {
+    fn write(self, out: &mut ReplyWriter) -> RespResult {
         let flags = [
-            ("readonly", matches!(self.run, Run::Read(_))),
-            ("write", matches!(self.run, Run::Write(_)) || self.is_homed(&[])),
-            ("homed", self.is_homed(&[])),
-            ("loading", self.is(Traits::WHILE_LOADING)),
-            ("no_auth", self.is(Traits::BEFORE_AUTH)),
+            ("readonly", matches!(self.handler, CommandHandler::Read(_))),
+            ("write", matches!(self.handler, CommandHandler::Write(_)) || self.is_atomic(&[])),
+            ("homed", self.is_atomic(&[])),
+            ("loading", self.has_flag(CommandFlags::WHILE_LOADING)),
+            ("no_auth", self.has_flag(CommandFlags::BEFORE_AUTH)),
         ];
-        let flags: Vec<Status> = flags.into_iter().filter(|(_, is)| *is).map(|(flag, _)| Status(flag)).collect();
-        let Keys(keys) = self.keys;
-        out.array(10).flat([(self.name, i64::from(self.arity))])?;
-        out.set(flags.len()).each(flags)?;
-        out.each(keys.map(i64::from))?;
+        let flags: Vec<SimpleString> =
+            flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| SimpleString(flag)).collect();
+        let KeySpec(keys) = self.keys;
+        out.array(10).put_flat([(self.name, i64::from(self.arity))])?;
+        out.set(flags.len()).put_all(flags)?;
+        out.put_all(keys.map(i64::from))?;
         // ACL categories, tips, key specifications and subcommands.
         out.set(0).set(0).set(0).set(0);
         Ok(())

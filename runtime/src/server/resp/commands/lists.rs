@@ -3,60 +3,60 @@
 use std::ops::Range;
 
 use headcount_presence::Owner;
-use headcount_presence::door::{ElementKey, End};
-use headcount_presence::integer::integer;
+use headcount_presence::integer::parse_integer;
+use headcount_presence::internal::{ElementKey, End};
 
-use super::arguments::{Options, at_least, span};
-use crate::server::resp::context::{Args, Read, Write};
-use crate::server::resp::error::{Outcome, Refusal};
+use super::arguments::{Options, index_range, parse_at_least};
+use crate::server::resp::context::{Args, ReadContext, WriteContext};
+use crate::server::resp::error::{ErrorReply, RespResult};
 
-pub(super) fn push(call: Write<'_>, args: Args<'_>, end: End) -> Outcome {
+pub(super) fn push(call: WriteContext<'_>, args: Args<'_>, end: End) -> RespResult {
     call.out.put(call.state.replica.push(Owner::SHARED, end, args[0], &args[1..], call.now)?)
 }
 
-pub(super) fn pushx(call: Write<'_>, args: Args<'_>, end: End) -> Outcome {
+pub(super) fn pushx(call: WriteContext<'_>, args: Args<'_>, end: End) -> RespResult {
     if call.state.llen(args[0], call.now)? == 0 { call.out.put(0_usize) } else { push(call, args, end) }
 }
 
-pub(super) fn llen(call: Read<'_>, args: Args<'_>) -> Outcome {
+pub(super) fn llen(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     call.out.put(call.state.llen(args[0], call.now)?)
 }
 
-pub(super) fn lrange(call: Read<'_>, args: Args<'_>) -> Outcome {
-    let (start, stop) = (integer(args[1])?, integer(args[2])?);
+pub(super) fn lrange(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
+    let (start, stop) = (parse_integer(args[1])?, parse_integer(args[2])?);
     let len = call.state.llen(args[0], call.now)?;
-    call.out.put(stretch(call.state.elements(args[0], call.now)?, span(start, stop, len), len))
+    call.out.put(values_in_range(call.state.elements(args[0], call.now)?, index_range(start, stop, len), len))
 }
 
-pub(super) fn lindex(call: Read<'_>, args: Args<'_>) -> Outcome {
+pub(super) fn lindex(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     let len = call.state.llen(args[0], call.now)?;
-    let index = if len == 0 { 0 } else { integer(args[1])? };
-    call.out.put(stretch(call.state.elements(args[0], call.now)?, span(index, index, len), len).pop())
+    let index = if len == 0 { 0 } else { parse_integer(args[1])? };
+    call.out.put(values_in_range(call.state.elements(args[0], call.now)?, index_range(index, index, len), len).pop())
 }
 
 /// The values in an index range of a list of length `len`, traversed from the nearer end.
-fn stretch<'a>(
+fn values_in_range<'a>(
     elements: impl DoubleEndedIterator<Item = (ElementKey, &'a [u8])>,
-    places: Range<usize>,
+    range: Range<usize>,
     len: usize,
 ) -> Vec<&'a [u8]> {
     let values = elements.map(|(_, value)| value);
-    if places.start <= len - places.end {
-        return values.skip(places.start).take(places.len()).collect();
+    if range.start <= len - range.end {
+        return values.skip(range.start).take(range.len()).collect();
     }
-    let mut found: Vec<_> = values.rev().skip(len - places.end).take(places.len()).collect();
+    let mut found: Vec<_> = values.rev().skip(len - range.end).take(range.len()).collect();
     found.reverse();
     found
 }
 
-pub(super) fn lpos(call: Read<'_>, args: Args<'_>) -> Outcome {
-    let (mut options, mut rank, mut count, mut depth) = (Options(&args[2..]), 1, None, 0);
+pub(super) fn lpos(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
+    let (mut options, mut rank, mut count, mut max_len) = (Options(&args[2..]), 1, None, 0);
     while let Some(option) = options.next() {
         match option.as_str() {
-            "rank" => rank = integer(options.value()?)?,
-            "count" => count = Some(at_least(0, options.value()?, "ERR COUNT can't be negative")?),
-            "maxlen" => depth = at_least(0, options.value()?, "ERR MAXLEN can't be negative")?,
-            _ => return Err(Refusal::SYNTAX),
+            "rank" => rank = parse_integer(options.value()?)?,
+            "count" => count = Some(parse_at_least(0, options.value()?, "ERR COUNT can't be negative")?),
+            "maxlen" => max_len = parse_at_least(0, options.value()?, "ERR MAXLEN can't be negative")?,
+            _ => return Err(ErrorReply::SYNTAX),
         }
         if rank == i64::MIN {
             return Err("ERR value is out of range for RANK".into());
@@ -68,43 +68,45 @@ pub(super) fn lpos(call: Read<'_>, args: Args<'_>) -> Outcome {
         }
     }
     let len = call.state.llen(args[0], call.now)?;
-    let elements = from_end(call.state.elements(args[0], call.now)?, rank < 0).enumerate().take(or_all(depth));
-    let places =
+    let elements =
+        directed(call.state.elements(args[0], call.now)?, rank < 0).enumerate().take(zero_as_unlimited(max_len));
+    let positions =
         elements.filter(|(_, (_, value))| *value == args[1]).map(|(at, _)| if rank < 0 { len - 1 - at } else { at });
-    let mut places = places.skip(rank.unsigned_abs() as usize - 1);
+    let mut positions = positions.skip(rank.unsigned_abs() as usize - 1);
     match count {
-        None => call.out.put(places.next()),
-        Some(count) => call.out.put(places.take(or_all(count)).collect::<Vec<_>>()),
+        None => call.out.put(positions.next()),
+        Some(count) => call.out.put(positions.take(zero_as_unlimited(count)).collect::<Vec<_>>()),
     }
 }
 
-pub(super) fn ltrim(call: Write<'_>, args: Args<'_>) -> Outcome {
-    let (key, start, stop) = (args[0], integer(args[1])?, integer(args[2])?);
+pub(super) fn ltrim(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
+    let (key, start, stop) = (args[0], parse_integer(args[1])?, parse_integer(args[2])?);
     let len = call.state.llen(key, call.now)?;
-    let kept = span(start, stop, len);
+    let kept = index_range(start, stop, len);
     if kept.is_empty() {
         call.state.replica.del(&[key], call.now)?;
         return call.out.put(());
     }
     let head = call.state.elements(key, call.now)?.take(kept.start);
     let tail = call.state.elements(key, call.now)?.rev().take(len - kept.end);
-    let doomed: Vec<ElementKey> = head.chain(tail).map(|(name, _)| name).collect();
-    call.out.put(call.state.discard(key, &doomed, call.now))
+    let to_remove: Vec<ElementKey> = head.chain(tail).map(|(name, _)| name).collect();
+    call.out.put(call.state.remove_elements(key, &to_remove, call.now))
 }
 
-pub(super) fn lrem(call: Write<'_>, args: Args<'_>) -> Outcome {
-    let count = integer(args[1])?;
-    let equal = from_end(call.state.elements(args[0], call.now)?, count < 0).filter(|(_, value)| *value == args[2]);
-    let doomed: Vec<ElementKey> = equal.map(|(name, _)| name).take(or_all(count.unsigned_abs() as usize)).collect();
-    call.state.discard(args[0], &doomed, call.now);
-    call.out.put(doomed.len())
+pub(super) fn lrem(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
+    let count = parse_integer(args[1])?;
+    let equal = directed(call.state.elements(args[0], call.now)?, count < 0).filter(|(_, value)| *value == args[2]);
+    let to_remove: Vec<ElementKey> =
+        equal.map(|(name, _)| name).take(zero_as_unlimited(count.unsigned_abs() as usize)).collect();
+    call.state.remove_elements(args[0], &to_remove, call.now);
+    call.out.put(to_remove.len())
 }
 
-fn from_end<T>(mut all: impl DoubleEndedIterator<Item = T>, is_from_tail: bool) -> impl Iterator<Item = T> {
+fn directed<T>(mut all: impl DoubleEndedIterator<Item = T>, is_from_tail: bool) -> impl Iterator<Item = T> {
     std::iter::from_fn(move || if is_from_tail { all.next_back() } else { all.next() })
 }
 
 /// A count of zero means all.
-fn or_all(count: usize) -> usize {
+fn zero_as_unlimited(count: usize) -> usize {
     if count == 0 { usize::MAX } else { count }
 }

@@ -2,7 +2,7 @@
 //! unsupported ones, and `arguments` parses arguments. Every other file is a command family.
 //!
 //! A new command needs a function in its family, an entry in `table` and in `docs/redis-commands.md`, and a line in
-//! `runtime/tests/differential/door/lines.rs`. The console then has it too, unless its row is marked `CONNECTION`.
+//! `runtime/tests/differential/redis_port/templates.rs`. The console then has it too, unless its row is marked `CONNECTION`.
 
 // The table gives all functions one signature, and `()` is the reply OK.
 #![allow(clippy::needless_pass_by_value, clippy::unnecessary_wraps, clippy::unit_arg)]
@@ -33,52 +33,52 @@ use std::sync::LazyLock;
 
 pub(super) use self::connection::check_database;
 pub(super) use self::table::COMMANDS;
-pub(super) use self::unsupported::absent;
-use super::context::{Args, Read, Write};
-use super::error::Outcome;
+pub(super) use self::unsupported::unknown_command;
+use super::context::{Args, ReadContext, WriteContext};
+use super::error::RespResult;
 use super::session::Session;
 
-pub(super) struct Command {
+pub(super) struct CommandSpec {
     /// At most 16 lowercase letters.
     pub(super) name: &'static str,
     /// As in Redis: the number of arguments including the name. A negative value gives the minimum.
     arity: i8,
-    keys: Keys,
-    traits: Traits,
+    keys: KeySpec,
+    flags: CommandFlags,
     /// Whether the command runs on the key's home node, given its arguments.
-    homed: fn(Args<'_>) -> bool,
-    pub(super) run: Run,
+    atomic_when: fn(Args<'_>) -> bool,
+    pub(super) handler: CommandHandler,
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum Run {
+pub(super) enum CommandHandler {
     /// Runs under the read lock.
-    Read(fn(Read<'_>, Args<'_>) -> Outcome),
+    Read(fn(ReadContext<'_>, Args<'_>) -> RespResult),
     /// Runs under the write lock. Only an atomic command may defer work.
-    Write(fn(Write<'_>, Args<'_>) -> Outcome),
+    Write(fn(WriteContext<'_>, Args<'_>) -> RespResult),
     /// Never takes the lock, so it can also run while a transaction holds it.
-    Local(fn(&mut Session, Args<'_>) -> Outcome),
+    Unlocked(fn(&mut Session, Args<'_>) -> RespResult),
     /// Takes the lock itself, or waits.
-    Alone(fn(&mut Session, Args<'_>) -> Outcome),
+    Standalone(fn(&mut Session, Args<'_>) -> RespResult),
 }
 
 /// The key positions as reported by `COMMAND`: first, last and step.
 #[derive(Clone, Copy)]
-struct Keys([i8; 3]);
+struct KeySpec([i8; 3]);
 
 #[derive(Clone, Copy)]
-pub(super) struct Traits(u16);
+pub(super) struct CommandFlags(u16);
 
-impl Traits {
+impl CommandFlags {
     pub(super) const BEFORE_AUTH: Self = Self(1);
     pub(super) const WHILE_SUBSCRIBED: Self = Self(2);
     pub(super) const WHILE_LOADING: Self = Self(4);
     /// Inside `MULTI`, it runs immediately instead of being queued.
     pub(super) const UNQUEUED: Self = Self(8);
     /// It reads its key's sorted index.
-    pub(super) const ORDERED: Self = Self(16);
+    pub(super) const USES_INDEX: Self = Self(16);
     /// Its running time grows with the data, so it is not batched with other commands.
-    pub(super) const LONG: Self = Self(32);
+    pub(super) const SLOW: Self = Self(32);
     /// It touches no key, although it takes the lock or waits.
     pub(super) const ANY_DATABASE: Self = Self(64);
     /// It mixes messages into the output, so `CLIENT REPLY` cannot suppress what it writes.
@@ -87,16 +87,16 @@ impl Traits {
     pub(super) const CONNECTION: Self = Self(256);
 }
 
-impl Command {
+impl CommandSpec {
     #[inline]
-    pub(super) fn takes(&self, args: Args<'_>) -> bool {
-        let (words, arity) = (args.len() + 1, usize::from(self.arity.unsigned_abs()));
-        words == arity || self.arity < 0 && words > arity
+    pub(super) fn accepts_arity(&self, args: Args<'_>) -> bool {
+        let (count, arity) = (args.len() + 1, usize::from(self.arity.unsigned_abs()));
+        count == arity || self.arity < 0 && count > arity
     }
 
     #[inline]
-    pub(super) fn is(&self, traits: Traits) -> bool {
-        self.traits.0 & traits.0 != 0
+    pub(super) fn has_flag(&self, flags: CommandFlags) -> bool {
+        self.flags.0 & flags.0 != 0
     }
 
     #[inline]
@@ -106,7 +106,9 @@ impl Command {
 
     /// Whether it may read or write keys of the selected database.
     pub(super) fn uses_database(&self) -> bool {
-        !matches!(self.run, Run::Local(_)) && !self.is(Traits::WHILE_LOADING) && !self.is(Traits::ANY_DATABASE)
+        !matches!(self.handler, CommandHandler::Unlocked(_))
+            && !self.has_flag(CommandFlags::WHILE_LOADING)
+            && !self.has_flag(CommandFlags::ANY_DATABASE)
     }
 
     /// The variant that is queued inside `MULTI`.
@@ -114,24 +116,24 @@ impl Command {
         table::NON_BLOCKING.iter().find(|variant| variant.name == self.name).unwrap_or(self)
     }
 
-    pub(super) fn is_homed(&self, args: Args<'_>) -> bool {
-        (self.homed)(args)
+    pub(super) fn is_atomic(&self, args: Args<'_>) -> bool {
+        (self.atomic_when)(args)
     }
 }
 
 /// Looks up a command by name, ignoring case.
 #[inline]
-pub(super) fn find(name: &[u8]) -> Option<&'static Command> {
-    static BY_NAME: LazyLock<Vec<(u128, &Command)>> = LazyLock::new(|| {
-        let mut all: Vec<_> = COMMANDS.iter().map(|command| (packed(command.name.as_bytes()), command)).collect();
+pub(super) fn find(name: &[u8]) -> Option<&'static CommandSpec> {
+    static BY_NAME: LazyLock<Vec<(u128, &CommandSpec)>> = LazyLock::new(|| {
+        let mut all: Vec<_> = COMMANDS.iter().map(|command| (pack_name(command.name.as_bytes()), command)).collect();
         all.sort_unstable_by_key(|(name, _)| *name);
         all
     });
-    let sought = (name.len() <= size_of::<u128>()).then(|| packed(name))?;
-    BY_NAME.binary_search_by_key(&sought, |(name, _)| *name).ok().map(|at| BY_NAME[at].1)
+    let target = (name.len() <= size_of::<u128>()).then(|| pack_name(name))?;
+    BY_NAME.binary_search_by_key(&target, |(name, _)| *name).ok().map(|at| BY_NAME[at].1)
 }
 
 /// Packs a name into one number. Setting bit 0x20 lowercases a letter, and never turns another byte into a letter.
-fn packed(name: &[u8]) -> u128 {
+fn pack_name(name: &[u8]) -> u128 {
     name.iter().fold(0, |packed, byte| packed << 8 | u128::from(byte | 0x20))
 }

@@ -6,123 +6,125 @@ use bytes::Bytes;
 use headcount_cluster::WallMs;
 use headcount_presence::Owner;
 use headcount_presence::core::State;
-use headcount_presence::door::Table;
-use headcount_presence::integer::integer;
+use headcount_presence::integer::parse_integer;
+use headcount_presence::internal::Table;
 
-use super::arguments::{Options, at_least, check_count};
-use super::scan::{draw, draw_options};
-use crate::server::resp::context::{Args, Read, Write};
-use crate::server::resp::error::{Outcome, Refusal};
-use crate::server::resp::replies::Replies;
+use super::arguments::{Options, check_arg_count, parse_at_least};
+use super::scan::{parse_sample_args, sample};
+use crate::server::resp::context::{Args, ReadContext, WriteContext};
+use crate::server::resp::error::{ErrorReply, RespResult};
+use crate::server::resp::replies::ReplyWriter;
 
 /// Redis returns a set of up to this many integers in sorted order, and programs rely on that.
-const SORTED_NUMBERS: usize = 512;
+const MAX_INTSET_ENTRIES: usize = 512;
 
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Combination {
+pub(super) enum SetOp {
     Intersection,
     Union,
     Difference,
 }
 
-pub(super) fn sadd(call: Write<'_>, args: Args<'_>) -> Outcome {
+pub(super) fn sadd(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
     call.out.put(call.state.replica.sadd(Owner::SHARED, args[0], &args[1..], call.now)?)
 }
 
-pub(super) fn srem(call: Write<'_>, args: Args<'_>) -> Outcome {
+pub(super) fn srem(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
     call.out.put(call.state.replica.srem(args[0], &args[1..], call.now)?)
 }
 
-pub(super) fn smembers(call: Read<'_>, args: Args<'_>) -> Outcome {
-    put_set(call.out, names(call.state.members_of(args[0], call.now)?).collect())
+pub(super) fn smembers(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
+    put_set(call.out, member_names(call.state.members_of(args[0], call.now)?).collect())
 }
 
-pub(super) fn sismember(call: Read<'_>, args: Args<'_>) -> Outcome {
+pub(super) fn sismember(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     call.out.put(call.state.sismember(args[0], args[1], call.now)?)
 }
 
-pub(super) fn smismember(call: Read<'_>, args: Args<'_>) -> Outcome {
+pub(super) fn smismember(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     let (set, members) = (call.state.members_of(args[0], call.now)?, &args[1..]);
-    call.out.array(members.len()).each(members.iter().map(|member| set.get(member).is_some()))
+    call.out.array(members.len()).put_all(members.iter().map(|member| set.get(member).is_some()))
 }
 
-pub(super) fn scard(call: Read<'_>, args: Args<'_>) -> Outcome {
+pub(super) fn scard(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
     call.out.put(call.state.scard(args[0], call.now)?)
 }
 
-pub(super) fn srandmember(call: Read<'_>, args: Args<'_>) -> Outcome {
-    let options = (args.len() > 1).then(|| draw_options(&args[1..], "")).transpose()?;
+pub(super) fn srandmember(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
+    let options = (args.len() > 1).then(|| parse_sample_args(&args[1..], "")).transpose()?;
     let set = call.state.members_of(args[0], call.now)?;
-    let Some((count, _)) = options else { return call.out.put(set.draw(call.rng).map(|(member, _)| member)) };
-    call.out.put(draw(set, count, call.rng).into_iter().map(|(member, _)| member).collect::<Vec<_>>())
+    let Some((count, _)) = options else { return call.out.put(set.random(call.rng).map(|(member, _)| member)) };
+    call.out.put(sample(set, count, call.rng).into_iter().map(|(member, _)| member).collect::<Vec<_>>())
 }
 
-pub(super) fn combine(call: Read<'_>, keys: Args<'_>, how: Combination) -> Outcome {
-    put_set(call.out, combined(call.state, keys, how, call.now)?.collect())
+pub(super) fn set_op(call: ReadContext<'_>, keys: Args<'_>, op: SetOp) -> RespResult {
+    put_set(call.out, apply_set_op(call.state, keys, op, call.now)?.collect())
 }
 
-pub(super) fn store(call: Write<'_>, args: Args<'_>, how: Combination) -> Outcome {
-    let members: Vec<Bytes> = combined(call.state, &args[1..], how, call.now)?.map(Bytes::copy_from_slice).collect();
+pub(super) fn set_op_store(call: WriteContext<'_>, args: Args<'_>, op: SetOp) -> RespResult {
+    let members: Vec<Bytes> = apply_set_op(call.state, &args[1..], op, call.now)?.map(Bytes::copy_from_slice).collect();
     call.state.replica.store_set(args[0], &members.iter().map(|member| &**member).collect::<Vec<_>>(), call.now)?;
     call.out.put(members.len())
 }
 
-pub(super) fn sintercard(call: Read<'_>, args: Args<'_>) -> Outcome {
-    let count = at_least(1, args[0], "ERR numkeys should be greater than 0")?;
+pub(super) fn sintercard(call: ReadContext<'_>, args: Args<'_>) -> RespResult {
+    let count = parse_at_least(1, args[0], "ERR numkeys should be greater than 0")?;
     let (keys, rest) =
         args[1..].split_at_checked(count).ok_or("ERR Number of keys can't be greater than number of args")?;
     let (mut options, mut limit) = (Options(rest), 0);
     while let Some(option) = options.next() {
         if option.as_str() != "limit" {
-            return Err(Refusal::SYNTAX);
+            return Err(ErrorReply::SYNTAX);
         }
-        limit = at_least(0, options.value()?, "ERR LIMIT can't be negative")?;
+        limit = parse_at_least(0, options.value()?, "ERR LIMIT can't be negative")?;
     }
-    let members = combined(call.state, keys, Combination::Intersection, call.now)?;
+    let members = apply_set_op(call.state, keys, SetOp::Intersection, call.now)?;
     call.out.put(members.take(if limit == 0 { usize::MAX } else { limit }).count())
 }
 
-fn combined<'a>(
+fn apply_set_op<'a>(
     state: &'a State,
     keys: Args<'_>,
-    how: Combination,
+    op: SetOp,
     now: WallMs,
-) -> Outcome<Box<dyn Iterator<Item = &'a [u8]> + 'a>> {
-    check_count(keys, state.limits().max_arguments)?;
+) -> RespResult<Box<dyn Iterator<Item = &'a [u8]> + 'a>> {
+    check_arg_count(keys, state.limits().max_arguments)?;
     let first = state.members_of(keys[0], now)?;
     // A key that is named many times costs no more than once.
     let others = keys[1..].iter().collect::<BTreeSet<_>>().into_iter().map(|key| state.members_of(key, now));
     let mut others = others.collect::<Result<Vec<_>, _>>()?;
-    Ok(match how {
-        Combination::Intersection => {
+    Ok(match op {
+        SetOp::Intersection => {
             others.push(first);
             others.sort_by_cached_key(|set| set.len());
             let smallest = others.remove(0);
-            Box::new(names(smallest).filter(move |member| others.iter().all(|set| set.get(member).is_some())))
+            Box::new(member_names(smallest).filter(move |member| others.iter().all(|set| set.get(member).is_some())))
         }
-        Combination::Union => {
+        SetOp::Union => {
             // The largest set is neither sorted nor hashed again: that would hold the lock for seconds.
             others.push(first);
             others.sort_by_cached_key(|set| set.len());
             let largest = others.pop().unwrap_or(first);
-            let mut met = HashSet::new();
-            let rest = others.into_iter().flat_map(names);
-            Box::new(names(largest).chain(rest.filter(move |name| largest.get(name).is_none() && met.insert(*name))))
+            let mut seen = HashSet::new();
+            let rest = others.into_iter().flat_map(member_names);
+            Box::new(
+                member_names(largest).chain(rest.filter(move |name| largest.get(name).is_none() && seen.insert(*name))),
+            )
         }
-        Combination::Difference => {
+        SetOp::Difference => {
             others.retain(|set| !set.is_empty());
-            Box::new(names(first).filter(move |member| others.iter().all(|set| set.get(member).is_none())))
+            Box::new(member_names(first).filter(move |member| others.iter().all(|set| set.get(member).is_none())))
         }
     })
 }
 
-fn names(set: Table<'_>) -> impl Iterator<Item = &[u8]> {
+fn member_names(set: Table<'_>) -> impl Iterator<Item = &[u8]> {
     set.iter().map(|(member, _)| member)
 }
 
-fn put_set(out: &mut Replies, mut members: Vec<&[u8]>) -> Outcome {
-    if members.len() <= SORTED_NUMBERS && members.iter().all(|member| integer(member).is_ok()) {
-        members.sort_by_cached_key(|member| integer(member).ok());
+fn put_set(out: &mut ReplyWriter, mut members: Vec<&[u8]>) -> RespResult {
+    if members.len() <= MAX_INTSET_ENTRIES && members.iter().all(|member| parse_integer(member).is_ok()) {
+        members.sort_by_cached_key(|member| parse_integer(member).ok());
     }
-    out.set(members.len()).each(members)
+    out.set(members.len()).put_all(members)
 }

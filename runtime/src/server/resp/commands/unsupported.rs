@@ -3,11 +3,11 @@
 use std::fmt::Write as _;
 
 use crate::server::resp::context::Args;
-use crate::server::resp::error::{Refusal, shown};
-use crate::server::resp::error_log::BEFORE_ARGUMENTS;
+use crate::server::resp::error::{ErrorReply, excerpt};
+use crate::server::resp::error_log::ARGS_SEPARATOR;
 
 /// Command names and the advice for them. A trailing `*` matches any suffix.
-const ABSENT: &[(&str, &str)] = &[
+const UNSUPPORTED: &[(&str, &str)] = &[
     (
         "eval* script fcall* function",
         "headcount does not run Lua. For a lock use SET key token NX PX ms, renew it with SET key token IFEQ token PX \
@@ -52,20 +52,20 @@ const ABSENT: &[(&str, &str)] = &[
 ];
 
 /// The error for a command that is not in the table.
-pub(in crate::server::resp) fn absent(name: &[u8], args: Args<'_>) -> Refusal {
-    let lower = shown(name).to_ascii_lowercase();
+pub(in crate::server::resp) fn unknown_command(name: &[u8], args: Args<'_>) -> ErrorReply {
+    let lower = excerpt(name).to_ascii_lowercase();
     if matches!(&*lower, "cluster" | "readonly" | "readwrite" | "asking") {
         return "ERR This instance has cluster support disabled. Every node has all keys, so use a plain client".into();
     }
     // Clients recognize this prefix and fall back to working without the command.
-    let mut words = format!("ERR unknown command '{}'", shown(name));
-    let fits = |known: &str| known.strip_suffix('*').map_or(known == lower, |start| lower.starts_with(start));
-    if let Some((_, advice)) = ABSENT.iter().find(|(names, _)| names.split(' ').any(fits)) {
-        return format!("{words}: {advice}").into();
+    let mut message = format!("ERR unknown command '{}'", excerpt(name));
+    let is_match = |known: &str| known.strip_suffix('*').map_or(known == lower, |start| lower.starts_with(start));
+    if let Some((_, advice)) = UNSUPPORTED.iter().find(|(names, _)| names.split(' ').any(is_match)) {
+        return format!("{message}: {advice}").into();
     }
-    words += BEFORE_ARGUMENTS;
+    message += ARGS_SEPARATOR;
     for arg in args.iter().take(4) {
-        let _ = write!(words, "'{}' ", shown(arg));
+        let _ = write!(message, "'{}' ", excerpt(arg));
     }
-    words.into()
+    message.into()
 }

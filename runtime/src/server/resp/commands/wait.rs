@@ -7,97 +7,97 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use headcount_presence::integer::integer;
+use headcount_presence::integer::parse_integer;
 use tokio::time::{sleep, timeout};
 
-use super::arguments::at_least;
+use super::arguments::parse_at_least;
 use crate::game::lease::RETRY_BACKOFF;
-use crate::server::resp::Door;
+use crate::server::resp::ServerState;
 use crate::server::resp::clients::Client;
-use crate::server::resp::context::{Args, Write};
-use crate::server::resp::error::Outcome;
+use crate::server::resp::context::{Args, WriteContext};
+use crate::server::resp::error::RespResult;
 use crate::server::resp::session::Session;
 
-pub(super) fn wait(session: &mut Session, args: Args<'_>) -> Outcome {
-    let (wanted, within) = wait_arguments(args)?;
-    let mark = session.door.node.shared.write(|state, _| state.mark_writes());
+pub(super) fn wait(session: &mut Session, args: Args<'_>) -> RespResult {
+    let (wanted, time_limit) = parse_wait_args(args)?;
+    let mark = session.server.node.shared.write(|state, _| state.mark_writes());
     let client = Arc::clone(&session.client);
-    session.wait_for(async move |door, out| {
-        let shared = &door.node.shared;
-        blocked(&client, shared.wait_until(within, |state| state.replicas_of(&mark) >= wanted)).await;
-        out.put(shared.read(|state, _| state.replicas_of(&mark)))
+    session.defer(async move |server, out| {
+        let shared = &server.node.shared;
+        while_blocked(&client, shared.wait_until(time_limit, |state| state.count_replicas(&mark) >= wanted)).await;
+        out.put(shared.read(|state, _| state.count_replicas(&mark)))
     });
     Ok(())
 }
 
 /// As in Redis, it does not block inside `MULTI`.
-pub(super) fn wait_in_transaction(call: Write<'_>, args: Args<'_>) -> Outcome {
-    wait_arguments(args)?;
+pub(super) fn wait_in_transaction(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
+    parse_wait_args(args)?;
     let mark = call.state.mark_writes();
-    call.out.put(call.state.replicas_of(&mark))
+    call.out.put(call.state.count_replicas(&mark))
 }
 
-pub(super) fn waitaof(session: &mut Session, args: Args<'_>) -> Outcome {
-    let (wants_local, wanted, within) = waitaof_arguments(&session.door, args)?;
+pub(super) fn waitaof(session: &mut Session, args: Args<'_>) -> RespResult {
+    let (wants_local, wanted, time_limit) = parse_waitaof_args(&session.server, args)?;
     let client = Arc::clone(&session.client);
-    session.wait_for(async move |door, out| {
+    session.defer(async move |server, out| {
         let mut is_local_saved = false;
         let mut peers_saved = 0;
         let local = async {
-            let Some(saver) = door.node.saver.as_ref().filter(|_| wants_local) else { return };
+            let Some(saver) = server.node.disk.as_ref().filter(|_| wants_local) else { return };
             let mut backoff = RETRY_BACKOFF;
-            while saver.save().await.is_err() {
+            while saver.sync().await.is_err() {
                 sleep(backoff.next_span()).await;
             }
             is_local_saved = true;
         };
-        let both = futures::future::join(local, door.node.save_on_peers(wanted, &mut peers_saved));
-        let _ = blocked(&client, timeout(within, both)).await;
+        let both = futures::future::join(local, server.node.save_on_peers(wanted, &mut peers_saved));
+        let _ = while_blocked(&client, timeout(time_limit, both)).await;
         out.put((is_local_saved, peers_saved))
     });
     Ok(())
 }
 
 /// It does not block inside `MULTI`, and a disk acknowledges only to a caller that waits.
-pub(super) fn waitaof_in_transaction(call: Write<'_>, args: Args<'_>) -> Outcome {
-    waitaof_arguments(call.door, args)?;
+pub(super) fn waitaof_in_transaction(call: WriteContext<'_>, args: Args<'_>) -> RespResult {
+    parse_waitaof_args(call.server, args)?;
     call.out.put((0_usize, 0_usize))
 }
 
 /// Counts the client as blocked while it waits, so that the wait ends with its connection.
-async fn blocked<T>(client: &Client, wait: impl Future<Output = T>) -> T {
+async fn while_blocked<T>(client: &Client, wait: impl Future<Output = T>) -> T {
     client.is_blocked.store(true, Ordering::Relaxed);
-    let ended = wait.await;
+    let output = wait.await;
     client.is_blocked.store(false, Ordering::Relaxed);
-    ended
+    output
 }
 
 /// `numreplicas timeout`
-fn wait_arguments(args: Args<'_>) -> Outcome<(usize, Duration)> {
-    Ok((usize::try_from(integer(args[0])?).unwrap_or(0), timeout_of(args[1])?))
+fn parse_wait_args(args: Args<'_>) -> RespResult<(usize, Duration)> {
+    Ok((usize::try_from(parse_integer(args[0])?).unwrap_or(0), parse_timeout(args[1])?))
 }
 
 /// `numlocal numreplicas timeout`
-fn waitaof_arguments(door: &Door, args: Args<'_>) -> Outcome<(bool, usize, Duration)> {
-    let wants_local = match integer(args[0])? {
+fn parse_waitaof_args(server: &ServerState, args: Args<'_>) -> RespResult<(bool, usize, Duration)> {
+    let wants_local = match parse_integer(args[0])? {
         0 => false,
         1 => true,
         _ => return Err("ERR value is out of range, value must between 0 and 1".into()),
     };
-    let wanted = at_least(0, args[1], "ERR value is out of range, must be positive")?;
-    let within = timeout_of(args[2])?;
-    if wants_local && door.node.saver.is_none() {
+    let wanted = parse_at_least(0, args[1], "ERR value is out of range, must be positive")?;
+    let time_limit = parse_timeout(args[2])?;
+    if wants_local && server.node.disk.is_none() {
         return Err(
             "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled. Give this node a `data_dir`"
                 .into(),
         );
     }
-    Ok((wants_local, wanted, within))
+    Ok((wants_local, wanted, time_limit))
 }
 
 /// Parses a timeout in milliseconds. Zero means no timeout.
-fn timeout_of(word: &[u8]) -> Outcome<Duration> {
-    let ms = integer(word).map_err(|_| "ERR timeout is not an integer or out of range")?;
+fn parse_timeout(arg: &[u8]) -> RespResult<Duration> {
+    let ms = parse_integer(arg).map_err(|_| "ERR timeout is not an integer or out of range")?;
     let ms = u64::try_from(ms).map_err(|_| "ERR timeout is negative")?;
     Ok(if ms == 0 { Duration::MAX } else { Duration::from_millis(ms) })
 }

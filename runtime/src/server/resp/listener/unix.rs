@@ -1,12 +1,12 @@
 //! Unix-specific support: Unix domain sockets and the open file limit.
 
-#[cfg(not(unix))]
-pub(super) use self::elsewhere::{Accepted, UnixSocket, make_room, open};
 #[cfg(unix)]
-pub(super) use self::here::{Accepted, UnixSocket, make_room, open};
+pub(super) use self::supported::{Accepted, UnixSocket, into_stream, raise_file_limit};
+#[cfg(not(unix))]
+pub(super) use self::unsupported::{Accepted, UnixSocket, into_stream, raise_file_limit};
 
 #[cfg(unix)]
-mod here {
+mod supported {
     use std::io::{self, ErrorKind};
     use std::os::unix::fs::FileTypeExt as _;
     pub(crate) use std::os::unix::net::UnixStream as Accepted;
@@ -18,7 +18,7 @@ mod here {
     use crate::server::resp::connection::Stream;
 
     /// File descriptors reserved for links, HTTP and the embedding program, if the limit is at least twice this number.
-    const SPARE_FILES: u64 = 1024;
+    const RESERVED_FILES: u64 = 1024;
 
     /// A listening socket that removes its file on drop.
     pub(crate) struct UnixSocket {
@@ -29,7 +29,7 @@ mod here {
     impl UnixSocket {
         /// Binds the socket. Replaces a stale socket left by a dead process, but never any other file.
         pub(crate) fn bind(path: &Path) -> io::Result<Self> {
-            let is_socket = path.symlink_metadata().is_ok_and(|about| about.file_type().is_socket());
+            let is_socket = path.symlink_metadata().is_ok_and(|metadata| metadata.file_type().is_socket());
             if is_socket && Accepted::connect(path).is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused) {
                 std::fs::remove_file(path)?;
             }
@@ -48,22 +48,22 @@ mod here {
         }
     }
 
-    pub(crate) fn open(stream: Accepted) -> io::Result<Box<dyn Stream>> {
+    pub(crate) fn into_stream(stream: Accepted) -> io::Result<Box<dyn Stream>> {
         Ok(Box::new(UnixStream::from_std(stream)?))
     }
 
     /// Raises the open file limit to fit `clients` connections, as Redis does. Returns how many clients fit.
-    pub(crate) fn make_room(clients: usize) -> usize {
-        let (Rlimit { current, maximum }, wanted) = (getrlimit(Resource::Nofile), clients as u64 + SPARE_FILES);
+    pub(crate) fn raise_file_limit(clients: usize) -> usize {
+        let (Rlimit { current, maximum }, wanted) = (getrlimit(Resource::Nofile), clients as u64 + RESERVED_FILES);
         let Some(current) = current.filter(|current| *current < wanted) else { return clients };
         let raised = maximum.map_or(wanted, |maximum| maximum.min(wanted));
         let files = setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum }).map_or(current, |()| raised);
-        clients.min((files - SPARE_FILES.min(files / 2)) as usize)
+        clients.min((files - RESERVED_FILES.min(files / 2)) as usize)
     }
 }
 
 #[cfg(not(unix))]
-mod elsewhere {
+mod unsupported {
     use std::io::{self, ErrorKind};
     pub(crate) use std::net::TcpStream as Accepted;
     use std::path::Path;
@@ -82,11 +82,11 @@ mod elsewhere {
         }
     }
 
-    pub(crate) fn open(_: Accepted) -> io::Result<Box<dyn Stream>> {
+    pub(crate) fn into_stream(_: Accepted) -> io::Result<Box<dyn Stream>> {
         Err(ErrorKind::Unsupported.into())
     }
 
-    pub(crate) fn make_room(clients: usize) -> usize {
+    pub(crate) fn raise_file_limit(clients: usize) -> usize {
         clients
     }
 }

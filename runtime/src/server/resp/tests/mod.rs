@@ -13,8 +13,8 @@ fn run<T>(test: impl Future<Output = T>) -> T {
     tokio::task::LocalSet::new().block_on(&runtime, bounded).expect("the test timed out")
 }
 
-fn packed(words: &[Vec<u8>]) -> Vec<u8> {
+fn encode_request(args: &[Vec<u8>]) -> Vec<u8> {
     let mut command = redis::Cmd::new();
-    command.arg(words);
+    command.arg(args);
     command.get_packed_command()
 }

@@ -4,24 +4,24 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 
-use super::packed;
-use crate::server::resp::error::Refusal;
-use crate::server::resp::parser::{Bounds, Requests};
+use super::encode_request;
+use crate::server::resp::error::ErrorReply;
+use crate::server::resp::parser::{ParseLimits, RequestParser};
 
-const BOUNDS: Bounds = Bounds { requests: 3, words: 100, bytes: 10_000, name: "here" };
+const LIMITS: ParseLimits = ParseLimits { requests: 3, args: 100, bytes: 10_000, description: "here" };
 
 type Request = Vec<Vec<u8>>;
 
 /// Parses input that arrives in pieces of these lengths. Returns the requests and the final error, if any.
-fn parsed(mut bytes: &[u8], pieces: &[usize]) -> (Vec<Request>, Option<Refusal>) {
-    let (mut requests, mut found) = (Requests::default(), Vec::new());
-    for piece in pieces.iter().cycle() {
-        requests.room().extend_from_slice(bytes.split_off(..bytes.len().min(*piece)).unwrap());
-        if let Err(malformed) = requests.parse(BOUNDS) {
+fn parse_in_chunks(mut bytes: &[u8], sizes: &[usize]) -> (Vec<Request>, Option<ErrorReply>) {
+    let (mut requests, mut found) = (RequestParser::default(), Vec::new());
+    for size in sizes.iter().cycle() {
+        requests.read_buffer().extend_from_slice(bytes.split_off(..bytes.len().min(*size)).unwrap());
+        if let Err(malformed) = requests.parse(LIMITS) {
             return (found, Some(malformed));
         }
         // One at a time, so that bytes also arrive while requests wait.
-        let next = requests.front().map(|words| words.iter().map(|word| word.to_vec()).collect());
+        let next = requests.front().map(|args| args.iter().map(|arg| arg.to_vec()).collect());
         if next.is_none() && bytes.is_empty() {
             break;
         }
@@ -40,31 +40,31 @@ fn requests() -> impl Strategy<Value = Vec<Request>> {
     vec(vec(vec(prop_oneof![any::<u8>(), select(b"\r\n*$0")], 0..40), 1..12), 0..12)
 }
 
-fn pieces() -> impl Strategy<Value = Vec<usize>> {
+fn chunk_sizes() -> impl Strategy<Value = Vec<usize>> {
     vec(prop_oneof![1_usize..4, 1_usize..400], 1..6)
 }
 
 proptest! {
     #[test]
     fn parsing_matches_the_redis_crate_for_any_chunking(
-        requests in requests(), pieces in pieces(), lost in 0_usize..20,
+        requests in requests(), sizes in chunk_sizes(), lost in 0_usize..20,
     ) {
-        let mut bytes: Vec<u8> = requests.iter().flat_map(|words| packed(words)).collect();
+        let mut bytes: Vec<u8> = requests.iter().flat_map(|args| encode_request(args)).collect();
         bytes.truncate(bytes.len().saturating_sub(lost));
-        prop_assert_eq!(parsed(&bytes, &pieces), (oracle(&bytes), None));
+        prop_assert_eq!(parse_in_chunks(&bytes, &sizes), (oracle(&bytes), None));
     }
 
     #[test]
     fn corrupt_input_parses_the_same_for_any_chunking(
         requests in requests(),
         damage in vec((any::<prop::sample::Index>(), prop_oneof![any::<u8>(), select(b"\r\n*$-9\"' ")]), 1..5),
-        pieces in pieces(),
+        sizes in chunk_sizes(),
     ) {
-        let mut bytes: Vec<u8> = requests.iter().flat_map(|words| packed(words)).collect();
+        let mut bytes: Vec<u8> = requests.iter().flat_map(|args| encode_request(args)).collect();
         for (at, byte) in damage {
             bytes.insert(at.index(bytes.len() + 1), byte);
         }
-        prop_assert_eq!(parsed(&bytes, &pieces), parsed(&bytes, &[usize::MAX]));
+        prop_assert_eq!(parse_in_chunks(&bytes, &sizes), parse_in_chunks(&bytes, &[usize::MAX]));
     }
 }
 
@@ -72,27 +72,27 @@ proptest! {
 fn inline_commands_support_quotes_and_mix_with_array_requests() {
     let bytes = b"SET \"a b\" '\\x' \"\\x00\"\r\n\r\n*0\r\n*-1\r\n*1\r\n$4\r\nPING\r\nECHO  x\n";
     let expected: [&[&[u8]]; 3] = [&[b"SET", b"a b", b"\\x", b"\0"], &[b"PING"], &[b"ECHO", b"x"]];
-    let (found, malformed) = parsed(bytes, &[1]);
+    let (found, malformed) = parse_in_chunks(bytes, &[1]);
     assert_eq!(found, expected);
     assert_eq!(malformed, None);
 }
 
 #[test]
 fn a_declared_length_allocates_nothing_before_its_bytes_arrive() {
-    let mut requests = Requests::default();
-    requests.room().extend_from_slice(b"*1000000\r\n$60000000\r\nab");
-    assert_eq!(requests.parse(Bounds { words: 1 << 20, bytes: 1 << 26, ..BOUNDS }), Ok(()));
-    assert!(requests.room().capacity() < 10_000);
+    let mut requests = RequestParser::default();
+    requests.read_buffer().extend_from_slice(b"*1000000\r\n$60000000\r\nab");
+    assert_eq!(requests.parse(ParseLimits { args: 1 << 20, bytes: 1 << 26, ..LIMITS }), Ok(()));
+    assert!(requests.read_buffer().capacity() < 10_000);
 }
 
 #[test]
 fn the_buffer_stays_small_when_bytes_only_arrive_while_requests_wait() {
-    let (mut requests, request) = (Requests::default(), packed(&[b"PING".to_vec()]));
-    requests.room().extend_from_slice(&request.repeat(10));
+    let (mut requests, request) = (RequestParser::default(), encode_request(&[b"PING".to_vec()]));
+    requests.read_buffer().extend_from_slice(&request.repeat(10));
     for _ in 0..10_000 {
-        requests.parse(BOUNDS).unwrap();
-        requests.room().extend_from_slice(&request);
+        requests.parse(LIMITS).unwrap();
+        requests.read_buffer().extend_from_slice(&request);
         requests.pop();
     }
-    assert!(requests.room().capacity() < 10_000);
+    assert!(requests.read_buffer().capacity() < 10_000);
 }

@@ -1,0 +1,73 @@
+//! Inbound handshakes: accepting or refusing a dialing node.
+
+use tracing::info;
+
+use super::{Core, Phase};
+use crate::limits::MAX_INCARNATIONS;
+use crate::link::handshake::{DialerInfo, GoneNotice, Hello, HelloReply, Refusal, check_hello};
+use crate::member::{Member, MemberState};
+
+impl Core {
+    /// Answers a hello. If a link request is accepted, the shell calls [`handle_accepted`](Self::handle_accepted) after
+    /// sending the answer.
+    pub fn handle_hello(&mut self, hello: &Hello, version: u16) -> HelloReply {
+        let me = self.me.clone();
+        let notice = hello.notice.filter(|notice| notice.incarnation == me.incarnation);
+        let decision = match (self.check_dialer(hello), notice) {
+            // Honor a notice from a node of this cluster even if the sender is itself Gone or stale.
+            (
+                Ok(()) | Err(Refusal::Gone | Refusal::StaleIncarnation { .. } | Refusal::Unready),
+                Some(GoneNotice { highest, .. }),
+            ) => {
+                if self.phase != Phase::Leaving {
+                    info!(node = %me.node, peer = %hello.member.node, "{} considers this node Gone, or knows a newer \
+                        incarnation of it; this node is rejoining with a new incarnation", hello.member.node);
+                }
+                self.request_reincarnation(highest, me.incarnation);
+                Err(Refusal::Unready)
+            }
+            (decision, _) => decision,
+        };
+        match decision {
+            Ok(()) => HelloReply::Accepted { member: me, version },
+            Err(refusal) => {
+                self.record_refusal(&format!("{} at {}", hello.member.node, hello.member.addr), &refusal);
+                HelloReply::Refused(refusal)
+            }
+        }
+    }
+
+    /// Counts a refusal by this node, and logs it the first time.
+    pub(crate) fn record_refusal(&mut self, peer: &str, refusal: &Refusal) {
+        self.stats.refused.count(refusal);
+        if self.should_log_refusal(refusal, format!("refused {peer}: {refusal:?}")) {
+            info!(node = %self.me.node, peer, "refused {peer} with the reason: \"{refusal}\"");
+        }
+    }
+
+    /// Returns another incarnation with the name of `other`, at another address, that is believed to be alive.
+    pub(super) fn live_duplicate(&self, other: &Member) -> Option<&Member> {
+        let (member, state) = self.membership.member(&other.node)?;
+        let is_another = member.incarnation != other.incarnation && member.addr != other.addr;
+        (is_another && state == MemberState::Up && !self.lost_links.contains(&member.origin())).then_some(member)
+    }
+
+    fn check_dialer(&self, hello: &Hello) -> Result<(), Refusal> {
+        let dialer = &hello.member;
+        let known = DialerInfo {
+            highest: self.membership.highest(&dialer.node),
+            is_gone: self.membership.is_gone(dialer.origin()),
+            live_duplicate: self.live_duplicate(dialer).cloned(),
+            has_capacity: self.membership.member(&dialer.node).is_some()
+                || self.stats.known_incarnations < MAX_INCARNATIONS,
+            is_ready: self.phase == Phase::Running && !self.has_just_dialed(dialer),
+        };
+        match check_hello(&self.me, &self.config, hello, &known) {
+            // A starting process has no claim to its name yet: the dialer may be the live node that holds it.
+            Err(Refusal::NameInUse { .. }) if self.phase == Phase::Starting && dialer.node == self.me.node => {
+                Err(Refusal::Unready)
+            }
+            decision => decision,
+        }
+    }
+}

@@ -1,0 +1,295 @@
+//! Reachability: detects broken links and excludes partly reachable nodes from being home nodes.
+//!
+//! A firewall may allow a node's UDP traffic but block TCP. The node is then alive, but no other node can exchange data
+//! with it. Each node publishes by gossip the live nodes to which it has had no link for a while. From these reports,
+//! all nodes compute the same set of excluded nodes: [`left_out`]. A broken link counts as repaired once it has stayed
+//! up for the detection time. Nodes of version 0.1.0 report nothing, and no node is excluded while one of them is Up.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::{Core, Output, Phase};
+use crate::config::ClusterConfig;
+use crate::event::ClusterEvent;
+use crate::id::{NodeId, Origin};
+use crate::limits::MAX_BROKEN_LINKS;
+use crate::member::{Member, MemberState};
+
+/// This node's report of its broken links, and the exclusions computed from all reports.
+#[derive(Debug, Default)]
+pub(super) struct Reachability {
+    links: BTreeMap<Origin, LinkHealth>,
+    /// The broken links as last published by gossip.
+    published: BTreeSet<Origin>,
+    excluded: BTreeSet<Origin>,
+    /// The nodes that would be excluded, and for how many rounds that set has been stable.
+    candidates: (BTreeSet<Origin>, u32),
+}
+
+/// The gossip rounds for which the set must be stable before it takes effect. By then, every node has received the
+/// others' reports.
+const STABLE_ROUNDS: u32 = 3;
+
+impl Reachability {
+    /// Whether a member is alive but its link has been broken for a while.
+    pub(super) fn is_broken(&self, member: &Member) -> bool {
+        self.links.get(&member.origin()).is_some_and(|health| health.is_broken)
+    }
+
+    /// Whether a member is excluded from being a home node.
+    pub(super) fn is_excluded(&self, member: &Member) -> bool {
+        self.excluded.contains(&member.origin())
+    }
+}
+
+/// The link health of a live member.
+#[derive(Debug)]
+struct LinkHealth {
+    is_linked: bool,
+    /// When `is_linked` last changed.
+    since: Duration,
+    /// When its most recent link last received data.
+    received_at: Option<Duration>,
+    /// The number of its last gossip heartbeat, and when that arrived.
+    heartbeat: Option<(u64, Duration)>,
+    /// When its heartbeats last resumed after a gap: it was paused, or this node was.
+    resumed_at: Duration,
+    is_broken: bool,
+}
+
+impl LinkHealth {
+    fn new(now: Duration) -> Self {
+        Self {
+            is_linked: false,
+            since: now,
+            received_at: None,
+            heartbeat: None,
+            resumed_at: Duration::ZERO,
+            is_broken: false,
+        }
+    }
+
+    /// Updates the state. `received_at` is when the link last received data, or `None` if there is no link.
+    fn update(&mut self, received_at: Option<Duration>, now: Duration, config: &ClusterConfig) {
+        if self.is_linked != received_at.is_some() {
+            (self.is_linked, self.since) = (received_at.is_some(), now);
+        }
+        self.received_at = received_at.or(self.received_at);
+        // Allow longer for the first link, which can be slow when many nodes start together.
+        let broken_from = self
+            .received_at
+            .map_or(self.since + config.detection_time() * 2, |received_at| received_at + config.read_timeout);
+        // Silence on a link while gossip was also silent is no evidence of a TCP problem.
+        let broken_from = broken_from.max(self.resumed_at + config.read_timeout);
+        self.is_broken = if self.is_linked {
+            self.is_broken && now < self.since + config.detection_time()
+        } else {
+            self.is_broken
+                || now >= broken_from && self.was_alive_at(broken_from.saturating_sub(config.read_timeout / 4))
+        };
+    }
+
+    /// Records the number of the member's last gossip heartbeat.
+    fn record_heartbeat(&mut self, number: u64, now: Duration, config: &ClusterConfig) {
+        match self.heartbeat {
+            Some((last, _)) if last == number => return,
+            Some((_, arrived_at)) if now >= arrived_at + config.read_timeout / 2 => self.resumed_at = now,
+            Some(_) | None => {}
+        }
+        self.heartbeat = Some((number, now));
+    }
+
+    /// Whether gossip indicates that the member was alive at time `at`. In a large cluster, a dead node stays Up for
+    /// seconds after its links have closed.
+    fn was_alive_at(&self, at: Duration) -> bool {
+        self.heartbeat.is_none_or(|(_, arrived_at)| arrived_at >= at)
+    }
+}
+
+impl Core {
+    /// Whether this node is excluded from being a home node because some live nodes cannot reach it.
+    pub fn is_excluded(&self) -> bool {
+        self.reachability.is_excluded(&self.me)
+    }
+
+    /// Records the numbers of the members' last gossip heartbeats.
+    pub fn handle_heartbeats(&mut self, now: Duration, heartbeats: &[(Origin, u64)]) {
+        for (origin, number) in heartbeats {
+            if let Some(health) = self.reachability.links.get_mut(origin) {
+                health.record_heartbeat(*number, now, &self.config);
+            }
+        }
+    }
+
+    /// Returns since when a member has had no link, or `None` if it had one at the last check.
+    pub(super) fn unlinked_since(&self, node: &NodeId) -> Option<Duration> {
+        let (member, _) = self.membership.member(node)?;
+        let since = self.membership.since(node)?;
+        match self.reachability.links.get(&member.origin()) {
+            Some(health) if health.is_linked => None,
+            Some(health) => Some(since.max(health.since)),
+            None => Some(since),
+        }
+    }
+
+    /// Finds the broken links, publishes them, and computes which nodes are excluded.
+    pub(super) fn update_reachability(&mut self) {
+        if self.phase != Phase::Running {
+            return;
+        }
+        let now = self.now;
+        let mut before = std::mem::take(&mut self.reachability.links);
+        for (member, _) in self.membership.members().filter(|(_, state)| *state == MemberState::Up) {
+            let active = self.links.get(&member.node).filter(|active| active.link.peer() == member);
+            let mut health = before.remove(&member.origin()).unwrap_or_else(|| LinkHealth::new(now));
+            health.update(active.map(|active| active.link.last_received()), now, &self.config);
+            self.reachability.links.insert(member.origin(), health);
+        }
+        let broken = self.reachability.links.iter().filter(|(_, health)| health.is_broken);
+        let broken: BTreeSet<Origin> = broken.map(|(origin, _)| *origin).take(MAX_BROKEN_LINKS).collect();
+        if broken != self.reachability.published {
+            self.outputs.push_back(Output::PublishBrokenLinks(broken.clone()));
+            self.reachability.published = broken;
+        }
+        self.update_excluded();
+    }
+
+    /// Forces the broken links to be published again, for a new gossip instance.
+    pub(super) fn republish_broken_links(&mut self) {
+        self.reachability.published.clear();
+    }
+
+    fn update_excluded(&mut self) {
+        let mine = (&self.me, Some(&self.reachability.published));
+        let reports: Option<Vec<_>> = std::iter::once(mine)
+            .chain(self.membership.broken_links())
+            .map(|(member, broken)| Some((member, broken?)))
+            .collect();
+        let excluded = reports.map(|reports| choose_excluded(&reports)).unwrap_or_default();
+        let origins: BTreeSet<Origin> = excluded.iter().map(|(member, _)| member.origin()).collect();
+        let (candidates, rounds) = &mut self.reachability.candidates;
+        *rounds = if *candidates == origins { rounds.saturating_add(1) } else { 1 };
+        candidates.clone_from(&origins);
+        if origins != self.reachability.excluded && *rounds >= STABLE_ROUNDS {
+            for (member, links) in
+                excluded.iter().filter(|(member, _)| !self.reachability.excluded.contains(&member.origin()))
+            {
+                self.log.warn_excluded(member, *links);
+            }
+            self.reachability.excluded.clone_from(&origins);
+            self.emit(ClusterEvent::Excluded(origins));
+        }
+    }
+}
+
+/// Computes the excluded nodes, each with its number of broken links, from every live node's report. While a broken
+/// link remains, the node with the most is excluded; in a tie, the one that started last. Excluding every reported node
+/// would exclude them all, because a host with blocked TCP reports all the others.
+fn choose_excluded(reports: &[(&Member, &BTreeSet<Origin>)]) -> Vec<(Member, usize)> {
+    if reports.iter().all(|(_, broken)| broken.is_empty()) {
+        return Vec::new();
+    }
+    let members: BTreeMap<Origin, &Member> = reports.iter().map(|(member, _)| (member.origin(), *member)).collect();
+    let mut links: BTreeMap<Origin, BTreeSet<Origin>> = BTreeMap::new();
+    for (member, broken) in reports {
+        for other in broken.iter().filter(|other| members.contains_key(other)) {
+            links.entry(member.origin()).or_default().insert(*other);
+            links.entry(*other).or_default().insert(member.origin());
+        }
+    }
+    let mut excluded = Vec::new();
+    while let Some((worst, broken)) = links
+        .iter()
+        .filter(|(_, broken)| !broken.is_empty())
+        .max_by_key(|(origin, broken)| {
+            (broken.len(), members.get(origin).map(|member| (member.incarnation, &member.node)))
+        })
+        .map(|(worst, broken)| (*worst, broken.clone()))
+    {
+        excluded.extend(members.get(&worst).map(|member| ((*member).clone(), broken.len())));
+        links.remove(&worst);
+        for other in broken {
+            if let Some(links) = links.get_mut(&other) {
+                links.remove(&worst);
+            }
+        }
+    }
+    excluded
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::{Incarnation, NodeId};
+
+    /// Returns the excluded nodes, given the reports of nodes `n0`, `n1`, .. that started in this order.
+    fn excluded_indexes(reports: &[&[usize]]) -> Vec<usize> {
+        let members: Vec<Member> = (0..reports.len())
+            .map(|n| Member {
+                node: NodeId::new(format!("n{n}")).unwrap(),
+                incarnation: Incarnation(n as u64),
+                addr: ([10, 0, 0, 1], 1).into(),
+            })
+            .collect();
+        let broken: Vec<BTreeSet<Origin>> =
+            reports.iter().map(|broken| broken.iter().map(|n| members[*n].origin()).collect()).collect();
+        let reports: Vec<_> = members.iter().zip(&broken).collect();
+        choose_excluded(&reports).iter().map(|(member, _)| member.incarnation.0 as usize).collect()
+    }
+
+    #[test]
+    fn the_host_with_blocked_tcp_is_excluded_and_not_the_nodes_it_reports() {
+        assert_eq!(excluded_indexes(&[&[], &[], &[]]), []);
+        assert_eq!(excluded_indexes(&[&[1, 2, 3], &[0], &[0], &[0]]), [0]);
+        assert_eq!(excluded_indexes(&[&[1, 2, 3], &[], &[], &[]]), [0], "only the blocked host reports it");
+        assert_eq!(excluded_indexes(&[&[], &[0], &[0], &[0]]), [0], "all other nodes report it");
+    }
+
+    #[test]
+    fn the_younger_of_two_mutually_unreachable_nodes_is_excluded() {
+        assert_eq!(excluded_indexes(&[&[1], &[0], &[]]), [1]);
+        assert_eq!(excluded_indexes(&[&[], &[2], &[], &[4], &[]]), [4, 2], "two pairs");
+    }
+
+    #[test]
+    fn a_link_counts_as_broken_and_as_repaired_only_after_a_delay() {
+        let second = Duration::from_secs(1);
+        let config = ClusterConfig::new(NodeId::new("a").unwrap(), ([10, 0, 0, 1], 1).into());
+        let mut link = LinkHealth::new(Duration::ZERO);
+        let mut broken_at = |linked: &[bool]| -> Vec<bool> {
+            let inputs = linked.iter().zip(1_u32..);
+            let mut step = |(is_linked, at): (&bool, u32)| {
+                link.update(is_linked.then_some(second * at), second * at, &config);
+                link.is_broken
+            };
+            inputs.map(&mut step).collect()
+        };
+        let (on, off) = (true, false);
+        assert_eq!(
+            broken_at(&[off, off, off, off, off, off, on, on, on, on, off, off, off, off, on]),
+            [off, off, off, off, off, on, on, on, on, off, off, off, off, on, on],
+        );
+    }
+
+    #[test]
+    fn a_link_lost_during_a_pause_gets_time_to_reconnect() {
+        let config = ClusterConfig::new(NodeId::new("a").unwrap(), ([127, 0, 0, 1], 1).into());
+        let mut link = LinkHealth { received_at: Some(Duration::ZERO), ..LinkHealth::new(Duration::ZERO) };
+        for (second, is_broken) in [(0, false), (6, false), (7, false), (8, false), (9, false), (10, true)] {
+            link.record_heartbeat(second, Duration::from_secs(second), &config);
+            link.update(None, Duration::from_secs(second), &config);
+            assert_eq!(link.is_broken, is_broken, "second {second}");
+        }
+    }
+
+    #[test]
+    fn the_link_to_a_node_without_gossip_heartbeats_does_not_count_as_broken() {
+        let config = ClusterConfig::new(NodeId::new("a").unwrap(), ([127, 0, 0, 1], 1).into());
+        for (last_heartbeat, is_broken) in [(1, false), (5, true)] {
+            let (received_at, heartbeat) = (Some(Duration::ZERO), Some((1, Duration::from_secs(last_heartbeat))));
+            let mut link = LinkHealth { received_at, heartbeat, ..LinkHealth::new(Duration::ZERO) };
+            link.update(None, Duration::from_secs(6), &config);
+            assert_eq!(link.is_broken, is_broken);
+        }
+    }
+}

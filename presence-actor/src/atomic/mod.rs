@@ -1,0 +1,14 @@
+//! Records of atomic commands: the results of calls, and the elements that were popped.
+//!
+//! This module only stores records. The core decides which node may reply and how duplicate replies are resolved.
+
+mod command;
+mod dedup;
+mod edit;
+mod pops;
+
+pub(crate) use self::command::Rejection;
+pub use self::command::{AtomicCommand, AtomicReply};
+pub(crate) use self::dedup::{CallReply, Dot, PoppedElement, ReplyCache, ReplyKey, ReplyRecord};
+pub use self::edit::{Edit, ReplacePolicy, SetExpiry, WriteCondition};
+pub(crate) use self::pops::{PopOutcome, PopRecord, RecentPops};

@@ -1,0 +1,451 @@
+//! View leases: when a home node may serve.
+//!
+//! A home node serves only while it holds a *lease* from every other node in its view, granted within the last second.
+//! For somewhat longer than that, the granting node grants no lease for another view, except to nodes that have left
+//! the old view themselves. So two views that share a node are never served at the same time, whatever each node
+//! believes.
+//!
+//! A grant carries its sender's version vector. The home node waits until it has applied everything these vectors
+//! cover, so it has seen the previous home node's writes. Writes of a former home node that were never replicated have
+//! earlier timestamps ([`timestamps`](super::timestamps)).
+//!
+//! Among connected nodes, a view change waits for no timer. A home node first confirms the commands it has executed,
+//! then releases its leases by requesting the new view. A node that had to deny a request grants it as soon as it can.
+//!
+//! Time is measured both in gossip rounds and by the wall clock. The holder uses a lease only while it is valid by
+//! both, and the granting node is bound until it has expired by both, because a clock adjustment or a paused process
+//! affects just one of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use headcount_cluster::knobs::Knob;
+use headcount_cluster::{Hlc, NodeId, Origin, WallMs};
+
+use super::timestamps::TimestampBounds;
+use crate::atomic::Rejection;
+use crate::core::peer::Peer;
+use crate::core::replica::CallContext;
+use crate::core::{State, StateEvent};
+use crate::home_requires::HomeRequires;
+use crate::limits::TOMBSTONE_RETENTION;
+use crate::wire::{Frame, WireVector};
+
+/// How long the holder may use a lease.
+const LEASE_PERIOD: Period = Period { rounds: 5, ms: 1_000 };
+/// How long a grant binds the granting node.
+const GRANT_PERIOD: Period = Period { rounds: 8, ms: 1_600 };
+/// Gossip rounds after which a lease that is still needed is renewed.
+const RENEW_ROUNDS: u64 = 2;
+/// Gossip rounds without a command after which leases are no longer renewed.
+const IDLE_ROUNDS: u64 = 10;
+/// How long to wait for unresponsive nodes, if [`HomeRequires`] allows serving without them.
+const RESPONSE_TIMEOUT: Period = Period { rounds: 2, ms: 2_000 };
+/// The minimum range of timestamps that a home node needs beyond those of earlier views: one millisecond's worth.
+const MIN_TIMESTAMP_RANGE: u64 = 1 << 16;
+/// Milliseconds within which a lease request is not repeated in the same round.
+const MIN_REQUEST_INTERVAL_MS: u64 = 100;
+
+#[derive(Debug, Clone, Copy)]
+struct Period {
+    rounds: u64,
+    ms: u64,
+}
+
+/// A point in time, in both gossip rounds and wall-clock time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct LeaseTime {
+    round: u64,
+    at: WallMs,
+}
+
+impl LeaseTime {
+    /// Whether it is certainly less than the given period ago.
+    fn is_within(self, period: Period, now: Self) -> bool {
+        now.round - self.round < period.rounds && now.at >= self.at && now.at.since_ms(self.at) < period.ms
+    }
+
+    /// Whether it is certainly more than the given period ago. If the clock was set back, only the rounds count.
+    fn is_older_than(self, period: Period, now: Self) -> bool {
+        now.round - self.round >= period.rounds && (now.at < self.at || now.at.since_ms(self.at) >= period.ms)
+    }
+}
+
+/// A lease request that this node sent.
+#[derive(Debug, Clone, Copy)]
+struct SentRequest {
+    sent_at: LeaseTime,
+    /// The latest timestamp that this node would write as a home node.
+    until: Hlc,
+}
+
+/// Another node's lease request, and when it arrived.
+#[derive(Debug, Clone, Copy)]
+struct ReceivedRequest {
+    number: u64,
+    view: u64,
+    until: Hlc,
+    received_at: LeaseTime,
+}
+
+/// The leases that this node holds and has granted.
+#[derive(Debug, Default)]
+pub(crate) struct ViewLease {
+    /// The view for which leases are requested.
+    view: u64,
+    /// The request that each node has granted.
+    held: BTreeMap<Origin, SentRequest>,
+    /// When each node last responded, whether with a grant or a denial.
+    responded_at: BTreeMap<Origin, LeaseTime>,
+    /// The nodes whose last response was a denial.
+    denied_by: BTreeSet<Origin>,
+    /// The version vector that must be applied before serving starts.
+    required_vector: BTreeMap<Origin, u64>,
+    /// Whether this node is serving. It had applied the required version vector when it started.
+    serving: bool,
+    /// How many times serving has stopped.
+    lapses: u64,
+    /// The requests that may still get a response.
+    requests: BTreeMap<u64, SentRequest>,
+    last_request: u64,
+    /// The last request that was sent under a different view.
+    last_stale_request: u64,
+    /// Since when this node has been waiting for missing grants.
+    waiting_since: Option<LeaseTime>,
+    /// The last gossip round in which a command needed the lease.
+    last_needed_round: Option<u64>,
+    /// For each node, the view for which this node has granted it a lease, and when.
+    granted: BTreeMap<Origin, (u64, LeaseTime)>,
+    /// The last request of each node, if this node denied it.
+    denied_requests: BTreeMap<Origin, ReceivedRequest>,
+    /// When this node last requested leases or rejected a call. Both make other nodes wait for its next view.
+    blocked_peers_at: Option<LeaseTime>,
+    /// The leases for the previous view, kept while calls executed under it are being confirmed.
+    handover: Option<BTreeMap<Origin, SentRequest>>,
+    timestamps: TimestampBounds,
+}
+
+impl ViewLease {
+    /// How many times serving has stopped. Calls executed before the last lapse can no longer be confirmed.
+    pub(super) fn lapses(&self) -> u64 {
+        self.lapses
+    }
+
+    /// Discards a peer's denied request, because its link is new or closed.
+    pub(super) fn forget_request_of(&mut self, peer: Origin) {
+        self.denied_requests.remove(&peer);
+    }
+
+    #[cfg(test)]
+    pub(super) fn is_for_view(&self, view: u64) -> bool {
+        self.view == view
+    }
+
+    /// Whether a node's grant is still valid and allows timestamps later than those of earlier views.
+    fn is_granted_by(&self, origin: Origin, now: LeaseTime) -> bool {
+        let used = self.timestamps.used_before(self.view);
+        self.held.get(&origin).is_some_and(|grant| grant.sent_at.is_within(LEASE_PERIOD, now) && grant.until > used)
+    }
+}
+
+impl State {
+    fn lease_time(&self, at: WallMs) -> LeaseTime {
+        LeaseTime { round: self.uptime.round(), at }
+    }
+
+    /// Whether this node may serve as a home node now. Also detects a lapse, after which it must catch up with the
+    /// other nodes again.
+    pub(crate) fn check_lease(&mut self, now: WallMs) -> bool {
+        if self.node.is_none() {
+            return true;
+        }
+        if self.missing_grants(now) == Some(0) {
+            self.atomic.lease.waiting_since = None;
+        }
+        let (served, has_lease) = (self.atomic.lease.serving, self.has_lease(now));
+        let serving = has_lease && (served || self.has_required_vector());
+        self.atomic.lease.serving = serving;
+        if served && !serving {
+            self.atomic.lease.lapses += 1;
+            self.atomic.has_peer_progress = true;
+        }
+        if serving {
+            self.atomic.lease.required_vector.clear();
+        }
+        if serving && !served {
+            self.reset_history();
+            self.report_unresponsive(now);
+        }
+        serving
+    }
+
+    /// Reports the unresponsive nodes that this home node is serving without.
+    fn report_unresponsive(&mut self, now: WallMs) {
+        let (time, lease) = (self.lease_time(now), &self.atomic.lease);
+        // A node that denied the request, or whose grant has just expired, is healthy.
+        let is_responsive =
+            |origin| lease.responded_at.get(origin).is_some_and(|at| !at.is_older_than(RESPONSE_TIMEOUT, time));
+        let unresponsive =
+            self.view().nodes.iter().filter(|(origin, _)| **origin != self.origin() && !is_responsive(*origin));
+        let unresponsive: Vec<NodeId> = unresponsive.map(|(_, node)| node.clone()).collect();
+        if !unresponsive.is_empty() {
+            self.events.push_back(StateEvent::ServingWithoutPeers { unresponsive });
+        }
+    }
+
+    /// How many nodes in the view have not granted a valid lease, or `None` if this node is not in its own view.
+    fn missing_grants(&self, now: WallMs) -> Option<usize> {
+        let (time, lease) = (self.lease_time(now), &self.atomic.lease);
+        let is_granted = |origin: &Origin| lease.is_granted_by(*origin, time);
+        self.is_in_view().then(|| self.peers_in_view().filter(|(origin, _)| !is_granted(origin)).count())
+    }
+
+    fn has_required_vector(&self) -> bool {
+        self.atomic.lease.required_vector.iter().all(|(origin, seq)| self.origins.applied(*origin) >= *seq)
+    }
+
+    fn has_lease(&self, now: WallMs) -> bool {
+        let Some(missing) = self.missing_grants(now) else { return false };
+        let lease = &self.atomic.lease;
+        let time = self.lease_time(now);
+        let timed_out = lease.waiting_since.is_some_and(|since| since.is_older_than(RESPONSE_TIMEOUT, time));
+        let enough = match self.limits.home_requires {
+            // A node that denies the request has a different view, and may serve under it or have granted a lease for
+            // it.
+            HomeRequires::Any => missing == 0 || timed_out && lease.denied_by.is_empty(),
+            HomeRequires::Majority => {
+                let is_granted =
+                    |origin, peer: &Peer| self.is_peer_in_view(origin, peer) && lease.is_granted_by(origin, time);
+                (missing == 0 || timed_out) && self.quorum(is_granted).is_met()
+            }
+        };
+        enough && lease.handover.is_none() && !self.has_conflicting_grant(self.origin(), self.view_id(), now)
+    }
+
+    /// Whether a node other than `to` may still be serving under a different view for which this node granted a lease.
+    fn has_conflicting_grant(&self, to: Origin, view: u64, now: WallMs) -> bool {
+        let time = self.lease_time(now);
+        let grants = &self.atomic.lease.granted;
+        grants.iter().any(|(other, (granted_view, at))| {
+            *other != to && *granted_view != view && !at.is_older_than(GRANT_PERIOD, time)
+        })
+    }
+
+    /// Requests leases from the view because a command needs them, unless a request was just sent.
+    pub(super) fn acquire_lease(&mut self, now: WallMs) {
+        if self.needs_confirmation() && !self.should_renew_lease() {
+            // The leases could expire before the commands executed under them are confirmed.
+            self.atomic.lease.held.clear();
+        }
+        self.atomic.lease.last_needed_round = Some(self.uptime.round());
+        let round = self.uptime.round();
+        let just_sent = self.atomic.lease.requests.values().next_back().is_some_and(|last| {
+            last.sent_at.round == round
+                && now >= last.sent_at.at
+                && now.since_ms(last.sent_at.at) < MIN_REQUEST_INTERVAL_MS
+        });
+        if !just_sent {
+            self.send_lease_requests(now);
+        }
+    }
+
+    fn send_lease_requests(&mut self, now: WallMs) {
+        if self.atomic.lease.handover.is_some() || self.has_stepped_down() {
+            return;
+        }
+        // A lapse must be detected before new grants hide it.
+        self.check_lease(now);
+        let is_complete = self.missing_grants(now) == Some(0);
+        let (time, view) = (self.lease_time(now), self.view_id());
+        let others: Vec<Origin> = self.view().nodes.keys().copied().filter(|origin| *origin != self.origin()).collect();
+        let until = self.max_timestamp(view, now);
+        let lease = &mut self.atomic.lease;
+        lease.requests.retain(|_, request| request.sent_at.is_within(LEASE_PERIOD, time));
+        if lease.requests.is_empty() {
+            lease.waiting_since = None; // a node that was not asked is not unresponsive
+        }
+        if !is_complete {
+            lease.waiting_since.get_or_insert(time);
+        }
+        lease.blocked_peers_at = Some(time);
+        lease.last_request += 1;
+        let number = lease.last_request;
+        lease.requests.insert(number, SentRequest { sent_at: time, until });
+        for other in others {
+            self.send_atomic(other, Frame::LeaseRequest { number, view, until });
+        }
+    }
+
+    /// The latest timestamp that this node would write while a lease is valid. It is based on the local clock and is
+    /// later than the timestamps of earlier views.
+    fn max_timestamp(&self, view: u64, now: WallMs) -> Hlc {
+        // The lease is added to the wall clock. The logical clock follows the timestamps of home nodes, so adding the
+        // lease to it would advance it by a second with every view change.
+        let used = self.atomic.lease.timestamps.used_before(view).max(self.clock.peek(now));
+        Hlc::from_wall(now.plus_ms(LEASE_PERIOD.ms)).max(Hlc(used.0.saturating_add(MIN_TIMESTAMP_RANGE)))
+    }
+
+    /// Attaches the allowed timestamp range to a call: later than all timestamps of earlier views, and no later than
+    /// other nodes have granted.
+    pub(super) fn call_context(&self, (caller, number): (Origin, u64), now: WallMs) -> CallContext {
+        let (time, lease) = (self.lease_time(now), &self.atomic.lease);
+        let grants = lease.held.values().filter(|grant| grant.sent_at.is_within(LEASE_PERIOD, time));
+        let earliest = Hlc(lease.timestamps.used_before(lease.view).0.saturating_add(1));
+        CallContext { caller, number, earliest, latest: grants.map(|grant| grant.until).min().unwrap_or(Hlc(u64::MAX)) }
+    }
+
+    /// Renews leases while commands keep arriving.
+    pub(super) fn renew_lease(&mut self, now: WallMs) {
+        let round = self.uptime.round();
+        let last = self.atomic.lease.requests.values().next_back().copied();
+        let due = last.is_none_or(|last| round >= last.sent_at.round + RENEW_ROUNDS);
+        if self.should_renew_lease() && (!self.check_lease(now) || due) {
+            self.send_lease_requests(now);
+        }
+        let time = self.lease_time(now);
+        self.atomic.lease.granted.retain(|_, (_, at)| !at.is_older_than(GRANT_PERIOD, time));
+        self.atomic.has_peer_progress |= self.atomic.lease.handover.is_some();
+        let age = self.uptime.uptime();
+        self.atomic
+            .timed_out
+            .retain(|_, since| age.since(*since) < Knob::AbsenceSeconds.cap_seconds(TOMBSTONE_RETENTION));
+        self.atomic
+            .restarted
+            .retain(|_, since| age.since(*since) < Knob::AbsenceSeconds.cap_seconds(TOMBSTONE_RETENTION));
+    }
+
+    /// Whether leases are renewed before they expire.
+    fn should_renew_lease(&self) -> bool {
+        let needed_in = self.atomic.lease.last_needed_round;
+        needed_in.is_some_and(|needed| self.uptime.round() < needed + IDLE_ROUNDS)
+            || self.is_confirming()
+            || !self.atomic.queue.is_empty()
+    }
+
+    /// Handles a node's request for a lease to write under `view`, with timestamps up to `until`.
+    pub(crate) fn handle_lease_request(&mut self, from: Origin, number: u64, view: u64, until: Hlc, now: WallMs) {
+        let request = ReceivedRequest { number, view, until, received_at: self.lease_time(now) };
+        // A node that requests a different view has left its previous one.
+        self.atomic.lease.granted.retain(|requester, (granted_view, _)| *requester != from || *granted_view == view);
+        self.atomic.lease.denied_requests.remove(&from);
+        if !self.try_grant(from, request, now) {
+            let used = self.atomic.lease.timestamps.used_before(view);
+            self.send_atomic(from, Frame::LeaseReply { number, vector: None, used });
+        }
+        self.retry_rejected_by(from);
+    }
+
+    /// Grants a lease if possible, and otherwise stores the request. Returns whether it was granted.
+    fn try_grant(&mut self, from: Origin, request: ReceivedRequest, now: WallMs) -> bool {
+        let (ReceivedRequest { number, view, until, .. }, time) = (request, self.lease_time(now));
+        let is_granted = view == self.view_id() && !self.has_conflicting_grant(from, view, now);
+        if is_granted {
+            self.atomic.lease.granted.insert(from, (view, time));
+            self.atomic.lease.timestamps.grant(view, until);
+            let used = self.atomic.lease.timestamps.used_before(view);
+            self.send_atomic(from, Frame::LeaseReply { number, vector: Some(self.wire_vector()), used });
+        } else {
+            self.atomic.lease.denied_requests.insert(from, request);
+        }
+        is_granted
+    }
+
+    /// Grants recently denied requests where that is now possible.
+    pub(super) fn retry_denied_grants(&mut self, now: WallMs) {
+        for (from, request) in std::mem::take(&mut self.atomic.lease.denied_requests) {
+            if request.received_at.is_within(LEASE_PERIOD, self.lease_time(now)) {
+                self.try_grant(from, request, now);
+            }
+        }
+    }
+
+    /// Rejects a call for a key of which this node is not the home node. The caller retries when it receives this
+    /// node's next lease request.
+    pub(super) fn reject_not_home(&mut self, caller: Origin, number: u64, now: WallMs) {
+        self.atomic.lease.blocked_peers_at = Some(self.lease_time(now));
+        self.send_atomic(caller, Frame::AtomicReply { number, outcome: Err(Rejection::NotHome) });
+    }
+
+    /// Handles the response to a lease request.
+    pub(crate) fn handle_lease_response(
+        &mut self,
+        from: Origin,
+        number: u64,
+        vector: Option<WireVector>,
+        used: Hlc,
+        now: WallMs,
+    ) {
+        self.check_lease(now); // notices a lapse
+        let time = self.lease_time(now);
+        let lease = &mut self.atomic.lease;
+        lease.responded_at.insert(from, time);
+        if number <= lease.last_stale_request {
+            return;
+        }
+        // A denial counts however late it is: a node with high latency is not unresponsive.
+        let Some(vector) = vector else {
+            lease.denied_by.insert(from);
+            return;
+        };
+        lease.denied_by.remove(&from);
+        // Use this only from grants: a node with a different view also counts the timestamps of the coming view as
+        // used.
+        lease.timestamps.merge(used);
+        let Some(request) = lease.requests.get(&number).copied() else { return };
+        let known = lease.held.entry(from).or_insert(request);
+        if request.sent_at.round >= known.sent_at.round {
+            *known = request;
+        }
+        if !lease.serving {
+            for (origin, seq) in vector {
+                let known = lease.required_vector.entry(origin).or_default();
+                *known = seq.max(*known);
+            }
+        }
+        if number == lease.last_request && request.until <= used && used < Hlc(u64::MAX) {
+            self.send_lease_requests(now);
+        }
+    }
+
+    /// Handles a view change: discards all held leases and routes calls to their new home nodes.
+    pub(super) fn handle_view_change(&mut self, now: WallMs) {
+        let view = self.view_id();
+        if view == self.atomic.lease.view {
+            return;
+        }
+        let old = std::mem::take(&mut self.atomic.lease);
+        let grants = if old.serving { old.held } else { BTreeMap::new() };
+        self.atomic.lease = ViewLease {
+            view,
+            held: BTreeMap::new(),
+            responded_at: BTreeMap::new(),
+            denied_by: BTreeSet::new(),
+            required_vector: BTreeMap::new(),
+            serving: false,
+            requests: BTreeMap::new(),
+            last_stale_request: old.last_request,
+            waiting_since: None,
+            handover: old.handover.or(Some(grants)),
+            ..old
+        };
+        self.route_all();
+        self.try_finish_handover(now);
+    }
+
+    /// Leaves the previous view once its calls are confirmed, or once it no longer has a quorum of leases. Until then,
+    /// a home node of another view needs this node's grant, through which it learns of those calls.
+    pub(super) fn try_finish_handover(&mut self, now: WallMs) {
+        let (time, lease) = (self.lease_time(now), &self.atomic.lease);
+        let Some(grants) = &lease.handover else { return };
+        let is_granted =
+            |origin, _: &Peer| grants.get(&origin).is_some_and(|grant| grant.sent_at.is_within(LEASE_PERIOD, time));
+        if self.is_confirming() && self.quorum(is_granted).is_met() {
+            return;
+        }
+        let is_awaited = lease.blocked_peers_at.is_some_and(|since| !since.is_older_than(GRANT_PERIOD, time));
+        self.atomic.lease.handover = None;
+        self.atomic.lease.lapses += 1;
+        if is_awaited || self.should_renew_lease() {
+            self.acquire_lease(now);
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Delayed acknowledgements of applied operations.
+//!
+//! A standalone acknowledgement wakes the writer's thread, although usually no caller is waiting for it. So it is sent
+//! with the next frame, or when the shell releases it. A writer that is waiting requests it explicitly. Nodes before
+//! 0.1.2 cannot make that request and are acknowledged immediately.
+
+use headcount_cluster::Origin;
+
+use crate::core::State;
+use crate::wire::{Frame, LINK_PROTOCOL_WITH_AWAITS};
+
+#[derive(Debug, Default)]
+pub(crate) struct DelayedAcks {
+    /// The last local operation for which acknowledgements were requested.
+    requested: Option<(Origin, u64)>,
+    has_delayed: bool,
+}
+
+/// Acknowledgement state for both directions of one link.
+#[derive(Debug, Default)]
+pub(crate) struct LinkAcks {
+    /// The peer's last applied operation, if it has not been acknowledged yet.
+    pub(crate) pending: Option<u64>,
+    sent: u64,
+    /// Acknowledgements up to this sequence number are not delayed. `Disconnected` for a peer that neither delays nor requests
+    /// acknowledgements.
+    urgent_through: Option<u64>,
+    /// The local operation for which a request for acknowledgement still has to be sent.
+    to_request: Option<u64>,
+}
+
+impl LinkAcks {
+    pub(super) fn new(version: u16) -> Self {
+        Self { urgent_through: (version >= LINK_PROTOCOL_WITH_AWAITS).then_some(0), ..Self::default() }
+    }
+
+    pub(super) fn is_due(&self) -> bool {
+        self.to_request.is_some()
+            || self.pending.is_some() && self.urgent_through.is_none_or(|urgent| self.sent < urgent)
+    }
+
+    pub(super) fn next_frame(&mut self) -> Option<Frame> {
+        self.sent = self.pending.unwrap_or(self.sent);
+        let applied = self.pending.take().map(|seq| Frame::Applied { seq });
+        applied.or_else(|| self.to_request.take().map(|seq| Frame::AckRequest { seq }))
+    }
+
+    fn expedite(&mut self, seq: u64) {
+        self.urgent_through = self.urgent_through.map(|urgent| urgent.max(seq));
+    }
+}
+
+impl State {
+    /// Asks peers to acknowledge all local operations so far without delay.
+    pub(crate) fn request_acks(&mut self) {
+        let head = (self.origin(), self.last_seq());
+        if self.acks.requested.replace(head) == Some(head) {
+            return;
+        }
+        for peer in
+            self.peers.values_mut().filter(|peer| peer.applied < head.1 && peer.link.acks.urgent_through.is_some())
+        {
+            peer.link.acks.to_request = Some(head.1);
+            self.has_output = true;
+        }
+    }
+
+    pub(super) fn handle_ack_request(&mut self, from: Origin, seq: u64) {
+        if let Some(peer) = self.peers.get_mut(from) {
+            peer.link.acks.expedite(seq);
+        }
+    }
+
+    pub(super) fn schedule_ack(&mut self, to: Origin) {
+        if let Some(peer) = self.peers.get_mut(to) {
+            peer.link.acks.pending = Some(self.replica.origins.applied(to));
+            self.acks.has_delayed |= !peer.link.acks.is_due();
+        }
+    }
+
+    /// Whether the shell should call [`flush_acks`](Self::flush_acks) in a few milliseconds.
+    pub fn has_delayed_acks(&self) -> bool {
+        self.acks.has_delayed
+    }
+
+    /// Releases the delayed acknowledgements that have not been sent with another frame.
+    pub fn flush_acks(&mut self) {
+        self.has_output |= std::mem::take(&mut self.acks.has_delayed);
+        for acks in self.peers.values_mut().map(|peer| &mut peer.link.acks) {
+            acks.expedite(acks.pending.unwrap_or(0));
+        }
+    }
+}

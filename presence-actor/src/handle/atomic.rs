@@ -1,0 +1,169 @@
+//! The caller's side of atomic commands: waiting for a key's home node.
+//!
+//! A caller may drop its future at any time, so each wait has a drop guard that ensures no popped element is lost.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::channel::oneshot;
+
+use super::{ClusterPresence, Shared};
+use crate::atomic::{AtomicCommand, AtomicReply};
+use crate::blob::Blob;
+use crate::core::State;
+use crate::core::atomic::{BlockingPopReply, CallStart, Executed};
+use crate::element::End;
+use crate::error::{Error, Result, TryAgain};
+
+impl ClusterPresence {
+    /// Executes a command on its key's home node.
+    #[doc(hidden)] // for the Redis protocol
+    pub async fn execute_atomic(&self, command: AtomicCommand) -> Result<AtomicReply> {
+        if command.may_add_entries() && !self.scope.owner.is_shared() {
+            return Err(Error::HomedOwned);
+        }
+        let shared = &*self.scope.shared;
+        let pop_source =
+            if let AtomicCommand::Pop { end, key, .. } = &command { Some((*end, key.clone())) } else { None };
+        let registered = self.write(|state, _, now| {
+            let wanted = state.peers_needed(self.ack_policy.ack)?;
+            Ok((state.call(command, now)?, wanted, state.limits().home_wait, state.take_sole_recipient()))
+        });
+        let (started, wanted, wait, home) = registered?;
+        home.inspect(|home| shared.send(*home));
+        let Executed { reply, dot } = match started {
+            CallStart::Executed(executed) => executed,
+            CallStart::Pending { number, outcome } => {
+                let mut call = CallGuard { shared, number, pop_source: pop_source.clone(), outcome, has_ended: false };
+                match tokio::time::timeout(wait, &mut call.outcome).await {
+                    Ok(outcome) => {
+                        call.has_ended = true;
+                        outcome.unwrap_or(Err(Error::Closed))?
+                    }
+                    Err(_) => return Err(self.write(|state, _, _| state.cancel_call(number))),
+                }
+            }
+        };
+        if wanted == 0 {
+            return Ok(reply);
+        }
+        shared.write_topics(State::request_acks);
+        let element = pop_source.and_then(|(end, key)| Some((end, key, reply.value()?.clone())));
+        let mut unconfirmed = UnconfirmedPopGuard { shared, element };
+        let confirmed = |state: &State| dot.map_or(wanted, |dot| state.count_peers_with(dot));
+        match shared.wait_for_peers(self.ack_policy.timeout, wanted, confirmed).await {
+            Ok(()) => {
+                unconfirmed.element = None;
+                Ok(reply)
+            }
+            Err(confirmed) => Err(match unconfirmed.element {
+                Some(_) => Error::TryAgain(TryAgain::PopNotConfirmed { confirmed, wanted }),
+                None => Error::NotConfirmed { confirmed, wanted },
+            }),
+        }
+    }
+
+    pub(super) async fn pop(&self, end: End, key: &[u8]) -> Result<Option<Bytes>> {
+        self.execute_atomic(AtomicCommand::Pop { end, key: key.into(), wait: None }).await.map(AtomicReply::into_value)
+    }
+
+    pub(super) async fn blocking_pop(
+        &self,
+        end: End,
+        registered: Result<(u64, oneshot::Receiver<Result<BlockingPopReply>>)>,
+        timeout: Duration,
+    ) -> Result<Option<(Bytes, Bytes)>> {
+        let (number, outcome) = registered?;
+        let shared = &*self.scope.shared;
+        let mut wait = BlockedPopGuard { shared, number, end, outcome };
+        let popped = if timeout.is_zero() {
+            (&mut wait.outcome).await
+        } else if let Ok(popped) = tokio::time::timeout(timeout, &mut wait.outcome).await {
+            popped
+        } else {
+            // A pop may be in flight. If so, wait for its element.
+            let home_wait = shared.write(|state, _| {
+                state.time_out_blocking_pop(number);
+                state.limits().home_wait
+            });
+            tokio::time::timeout(home_wait, &mut wait.outcome).await.unwrap_or(Ok(Ok(None)))
+        };
+        let popped = popped.unwrap_or(Err(Error::Closed))?;
+        Ok(popped.map(|(key, value)| (key.to_bytes(), value.to_bytes())))
+    }
+
+    /// Increments a counter on the key's home node.
+    pub(super) async fn increment_atomic(
+        &self,
+        key: &[u8],
+        field: Option<&[u8]>,
+        by: i64,
+        seconds: Option<i64>,
+    ) -> Result<i64> {
+        let field = field.map(Blob::from);
+        self.execute_atomic(AtomicCommand::Increment { key: key.into(), field, by, seconds })
+            .await
+            .map(AtomicReply::into_number)
+    }
+}
+
+/// The guard of a pending atomic command. Dropping it cancels the call and requeues any element popped for it.
+struct CallGuard<'a> {
+    shared: &'a Shared,
+    number: u64,
+    /// The list that it pops from, if it does.
+    pop_source: Option<(End, Blob)>,
+    outcome: oneshot::Receiver<Result<Executed>>,
+    has_ended: bool,
+}
+
+impl Drop for CallGuard<'_> {
+    fn drop(&mut self) {
+        if self.has_ended {
+            return;
+        }
+        self.shared.write(|state, _| {
+            state.cancel_call(self.number);
+            self.outcome.close();
+            if let (Some((end, key)), Ok(Some(Ok(Executed { reply: AtomicReply::Value(value), .. })))) =
+                (self.pop_source.take(), self.outcome.try_recv())
+            {
+                state.requeue_at_end(end, key, value);
+            }
+        });
+    }
+}
+
+/// The guard of a blocked pop. Dropping it removes the pop from the wait queues and requeues any element popped for it.
+struct BlockedPopGuard<'a> {
+    shared: &'a Shared,
+    number: u64,
+    end: End,
+    outcome: oneshot::Receiver<Result<BlockingPopReply>>,
+}
+
+impl Drop for BlockedPopGuard<'_> {
+    fn drop(&mut self) {
+        self.shared.write(|state, _| {
+            state.cancel_blocking_pop(self.number);
+            self.outcome.close();
+            if let Ok(Some(Ok(Some((key, value))))) = self.outcome.try_recv() {
+                state.requeue_at_end(self.end, key, value);
+            }
+        });
+    }
+}
+
+/// The guard of a popped element while peers confirm the pop. Dropping it requeues the element.
+struct UnconfirmedPopGuard<'a> {
+    shared: &'a Shared,
+    element: Option<(End, Blob, Blob)>,
+}
+
+impl Drop for UnconfirmedPopGuard<'_> {
+    fn drop(&mut self) {
+        if let Some((end, key, value)) = self.element.take() {
+            self.shared.write(|state, _| state.requeue_at_end(end, key, value));
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! Log messages about this node's data.
+//!
+//! The core decides when to log; this module only formats. Membership events are logged by the cluster crate.
+
+use headcount_cluster::NodeId;
+use tracing::{error, info, warn};
+
+use crate::core::StateEvent;
+use crate::core::notices::MemoryPressure;
+
+/// Longer keys are truncated in the log.
+const MAX_LOGGED_KEY_BYTES: usize = 200;
+
+pub(crate) fn clock_ahead(node: &str, peer: &str, ahead_ms: u64) {
+    warn!(%node, %peer, ahead_ms, "the clock of {peer} is {ahead_ms} ms ahead of this node's; until it is \
+        corrected, the writes of {peer} win over concurrent ones: check its time synchronisation");
+}
+
+pub(crate) fn event(node: &str, event: &StateEvent) {
+    match event {
+        StateEvent::Memory { memory, used, limit } => log_memory(node, *memory, *used, *limit),
+        StateEvent::Majority { is_lost: true, voters_only: false, absent, behind, .. } if !behind.is_empty() => {
+            log_restarted(node, absent, behind);
+        }
+        StateEvent::Majority { is_lost: true, total, voters_only: false, absent, .. } => warn!(
+            %node,
+            known = total,
+            "no majority: at most half of the {total} nodes are up as seen from this node, and home_requires is majority. \
+             Atomic commands (pops, SET NX, GETSET and homed counters) fail with TRYAGAIN until enough of these nodes \
+             are back: {}. Use FORGET to remove a node whose process has stopped permanently, but never one that may \
+             still be running behind a partition",
+            join_names(absent)
+        ),
+        StateEvent::Majority { is_lost: true, total, voters_only: true, absent, behind } => warn!(
+            %node,
+            voters = total,
+            "no majority: at most half of the {total} voters are up and have caught up, and home_requires is majority. \
+             Atomic commands (pops, SET NX, GETSET and homed counters) fail with TRYAGAIN. Not up: {}. Up, but waiting \
+             for data that only other nodes have: {}. To replace a permanently lost voter, start a process under its \
+             name",
+            join_names(absent),
+            join_names(behind)
+        ),
+        StateEvent::Majority { is_lost: false, total, voters_only, .. } => {
+            let whole = if *voters_only { "voters" } else { "nodes" };
+            info!(%node, "more than half of the {total} {whole} are up again; atomic commands are available again");
+        }
+        StateEvent::VotersMismatch { peer } => warn!(
+            %node, %peer,
+            "{peer} has different `voters` than this node: until all nodes have the same list, atomic commands need \
+             both a majority of the voters and a majority of all nodes"
+        ),
+        StateEvent::MessageTooLong { peer, bytes, limit } => warn!(
+            %node, %peer, bytes, limit,
+            "{peer} runs an older release that does not accept messages over {limit} bytes: its subscribers will miss \
+             a message of {bytes} bytes, and others of that size. Upgrade {peer}"
+        ),
+        StateEvent::ServingWithoutPeers { unresponsive } => warn!(
+            %node,
+            "this node is executing atomic commands without the agreement of nodes that are up but did not answer in \
+             time: {}",
+            join_names(unresponsive)
+        ),
+        StateEvent::StillJoining { waiting_for } => info!(
+            %node,
+            "joining: waiting for {}, which the cluster reports as up; if they do not respond, this node will be ready \
+             in about five seconds",
+            join_names(waiting_for)
+        ),
+        StateEvent::AwaitingStartupQuorum(shortfall) if shortfall.is_refused => warn!(
+            %node,
+            "this node is not ready, and {shortfall}. Give this node the keys and settings of the nodes that are ready. \
+             Do not restart those: they have the data"
+        ),
+        StateEvent::AwaitingStartupQuorum(shortfall) => warn!(
+            %node,
+            "this node is not ready, and {shortfall}. Start the nodes that are not running, or correct this node's \
+             seeds and ports. If the others are permanently lost, `headcount ask ADDRESS PROCEED` lets this node \
+             continue without their data"
+        ),
+        StateEvent::PersistentNodesAbsent(nodes) => log_absent_persistent_nodes(node, nodes),
+        StateEvent::Unlinked { peers } => warn!(
+            %node,
+            "joining: this node has no link yet with {}, though gossip (UDP) reports them as up, and will not be ready \
+             until it has one: allow TCP in both directions, and check the logs of those nodes",
+            join_names(peers)
+        ),
+        StateEvent::ReplicasDiffer { peer, key } => warn!(
+            %node, %peer,
+            "this node and {peer} have applied the same writes but store different data, for example in the key \"{}\"; \
+             merging a snapshot of {peer} to repair it. This can follow an absence of more than a day. If it repeats, \
+             report it as a bug",
+            key[..key.len().min(MAX_LOGGED_KEY_BYTES)].escape_ascii()
+        ),
+        StateEvent::SnapshotTooLarge { limit } => error!(
+            %node,
+            "this node cannot catch up, because a peer's snapshot is larger than snapshot_bytes ({limit} bytes): restart \
+             it with a higher limits.snapshot_bytes, or delete data"
+        ),
+        StateEvent::ReplicasAgree => info!(%node, "the replica comparison no longer finds differences"),
+        StateEvent::TombstonesEvicted { count } => warn!(
+            %node,
+            count,
+            "the tombstones of deleted counters exceed half of max_memory_bytes, so {count} were evicted: a deleted \
+             counter that an absent node has incremented in the meantime may reappear with its old value. Bring absent \
+             nodes back, or raise max_memory_bytes"
+        ),
+        StateEvent::IdentityReused { peer } => error!(
+            %node,
+            %peer,
+            "a peer has writes attributed to this node that this node did not make: two processes are running with the \
+             same incarnation, perhaps because a disk or a machine was cloned; restart one of them"
+        ),
+        // The actor hands these to its owner, which logs them.
+        StateEvent::Ready(_)
+        | StateEvent::DeclareGone(..)
+        | StateEvent::ClockTrusted
+        | StateEvent::ClockAhead { .. } => {}
+    }
+}
+
+fn log_restarted(node: &str, absent: &[NodeId], behind: &[NodeId]) {
+    let absent = if absent.is_empty() { "the remaining nodes of fleet_size".to_owned() } else { join_names(absent) };
+    warn!(%node, "atomic commands fail with TRYAGAIN because an absent node may hold results that newly started nodes \
+        would return again (home_requires is majority). Not voting yet: {}. Start or reconnect {absent}. If they are \
+        permanently lost, FORGET each one that MEMBERS lists, and then use PROCEED if commands still \
+        fail", join_names(behind));
+}
+
+fn log_absent_persistent_nodes(node: &str, absent: &[NodeId]) {
+    if absent.is_empty() {
+        info!(%node, "no node with a `data_dir` is missing any more");
+    } else {
+        warn!(%node, "this node is serving without the data files of {}, which may contain newer writes. Start these \
+            nodes, or use FORGET to remove one that will not return", join_names(absent));
+    }
+}
+
+fn log_memory(node: &str, memory: MemoryPressure, used: usize, limit: usize) {
+    match memory {
+        MemoryPressure::Normal => info!(%node, used, limit, "data uses {used} bytes; memory is available again"),
+        MemoryPressure::High => info!(
+            %node,
+            used,
+            limit,
+            "data uses {used} of at most {limit} bytes (max_memory_bytes); above the limit, writes that may add data \
+             fail with OOM"
+        ),
+        MemoryPressure::Full => warn!(
+            %node,
+            used,
+            limit,
+            "data uses {used} bytes, over the limit of {limit} (max_memory_bytes): on this node, writes that may add \
+             data fail with OOM, while deletes and reads still work; delete keys, or restart with a higher limit"
+        ),
+    }
+}
+
+fn join_names(nodes: &[NodeId]) -> String {
+    if nodes.is_empty() {
+        return "none".to_owned();
+    }
+    let names: Vec<&str> = nodes.iter().map(NodeId::whole).collect();
+    names.join(", ")
+}

@@ -1,0 +1,85 @@
+//! Causal buffer: received operations that wait for their dependencies.
+//!
+//! Per-origin FIFO order is not enough. Q's removal of O's entry can arrive before O's addition; applied immediately,
+//! it would remove nothing, and the entry would then stay permanently. So the removal waits, and blocks Q's stream. The
+//! buffer is bounded: operations that do not fit are dropped, and anti-entropy fetches them again because the origin's
+//! applied sequence number has not advanced.
+
+use std::collections::VecDeque;
+
+use headcount_cluster::knobs::Knob;
+
+use crate::limits::MAX_OP_BUFFER_BYTES;
+
+/// The buffered operations of one origin.
+#[derive(Debug, Default)]
+pub(crate) struct OpBuffer {
+    /// Sequence number of the first waiting operation.
+    first: u64,
+    waiting: VecDeque<Box<[u8]>>,
+    bytes: usize,
+    /// The gossip round since which something waits.
+    pub(crate) waiting_since: Option<u64>,
+}
+
+impl OpBuffer {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// Sequence number of the last waiting operation; `Disconnected` when nothing waits.
+    pub(crate) fn last(&self) -> Option<u64> {
+        (!self.is_empty()).then(|| self.first + self.waiting.len() as u64 - 1)
+    }
+
+    /// Keeps operation `seq`, which follows the last one. Returns whether there was room.
+    pub(crate) fn push(&mut self, seq: u64, op: &[u8]) -> bool {
+        if self.bytes + op.len() > Knob::InboxBytes.cap(MAX_OP_BUFFER_BYTES) && !self.is_empty() {
+            return false;
+        }
+        if self.is_empty() {
+            self.first = seq;
+        }
+        self.bytes += op.len();
+        self.waiting.push_back(op.into());
+        true
+    }
+
+    /// Takes the first operation, with its sequence number.
+    pub(crate) fn pop(&mut self) -> Option<(u64, Box<[u8]>)> {
+        let op = self.waiting.pop_front()?;
+        self.bytes -= op.len();
+        self.first += 1;
+        Some((self.first - 1, op))
+    }
+
+    /// Restores the operation that [`pop`](Self::pop) returned.
+    pub(crate) fn push_front(&mut self, op: Box<[u8]>) {
+        self.first -= 1;
+        self.bytes += op.len();
+        self.waiting.push_front(op);
+    }
+
+    /// Drops operations up to `seq`, which were received by another route.
+    pub(crate) fn drop_through(&mut self, seq: u64) {
+        while !self.is_empty() && self.first <= seq {
+            self.pop();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_operation_over_the_limit_is_rejected_and_earlier_ones_are_kept() {
+        let mut buffer = OpBuffer::default();
+        assert!(buffer.push(1, &vec![0; MAX_OP_BUFFER_BYTES]));
+        assert!(!buffer.push(2, &[0]));
+        assert_eq!(buffer.last(), Some(1));
+        buffer.drop_through(1);
+        assert!(buffer.is_empty());
+        assert!(buffer.push(2, &[0]));
+    }
+}

@@ -1,0 +1,83 @@
+//! External interfaces of a node: the key file, HTTP, the Redis port, and warnings about unauthenticated access.
+//!
+//! Only a node with its own thread has these, and their tasks end with that thread.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use headcount_cluster::{ClusterConfig, KeyMode, Keyring, Member};
+use tracing::warn;
+
+use crate::config::{Config, keys};
+use crate::node::{Node, NodeError};
+
+pub(super) struct ExternalServices {
+    config: Config,
+    /// Whether other machines can reach the node.
+    is_exposed: bool,
+    keyring: Option<Arc<Keyring>>,
+    pub(super) heartbeat_interval: Duration,
+}
+
+/// The listeners that a leaving node closes before it completes its pending calls.
+#[derive(Default)]
+pub(super) struct ExternalListeners {
+    #[cfg(feature = "resp")]
+    resp: Option<crate::server::resp::RespServer>,
+}
+
+impl ExternalListeners {
+    #[cfg_attr(not(feature = "resp"), allow(clippy::unused_async))]
+    pub(super) async fn drain(&mut self) {
+        #[cfg(feature = "resp")]
+        if let Some(server) = &mut self.resp {
+            server.shutdown().await;
+        }
+    }
+}
+
+impl ExternalServices {
+    pub(super) fn new(config: Config, cluster: &ClusterConfig) -> Self {
+        let is_exposed = !cluster.listen.ip().is_loopback() || !cluster.advertise.ip().is_loopback();
+        Self { config, is_exposed, keyring: cluster.keyring.clone(), heartbeat_interval: cluster.heartbeat_interval }
+    }
+
+    /// Starts these services, once the node is listening.
+    #[cfg_attr(not(any(feature = "http", feature = "resp")), allow(clippy::unnecessary_wraps))]
+    pub(super) fn start(self, node: &Node) -> Result<ExternalListeners, NodeError> {
+        if self.is_exposed {
+            self.warn_if_unauthenticated(&node.me());
+        }
+        if self.keyring.is_none() && self.config.key_mode != KeyMode::default() {
+            warn!(node = %node.me().node, "`key_mode` has no effect without keys, and traffic is not encrypted; set \
+                `keys` or `keys_file`");
+        }
+        if let (Some(file), Some(keyring)) = (&self.config.keys_file, self.keyring) {
+            tokio::task::spawn_local(keys::watch_file(node.me().node, file.clone(), keyring));
+        }
+        #[cfg(feature = "http")]
+        crate::server::http::start(node, &self.config)?;
+        Ok(ExternalListeners {
+            #[cfg(feature = "resp")]
+            resp: Some(crate::server::resp::RespServer::start(node, &self.config)?),
+        })
+    }
+
+    /// Logs a warning if processes without a cluster key can connect.
+    fn warn_if_unauthenticated(&self, me: &Member) {
+        match self.keyring.as_ref().map(|keyring| keyring.mode()) {
+            None => warn!(
+                node = %me.node,
+                "this node has no key, so anyone who can reach {} can join the cluster and read and write all data; \
+                 set `keys` (`headcount keygen` generates a key)",
+                me.addr
+            ),
+            Some(KeyMode::Accept | KeyMode::Send) => warn!(
+                node = %me.node,
+                "this node's `key_mode` also admits nodes and clients that have no key; remove that setting as soon as \
+                 all nodes have the key"
+            ),
+            Some(KeyMode::Require) => {}
+        }
+    }
+}

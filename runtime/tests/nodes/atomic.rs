@@ -1,0 +1,193 @@
+//! Atomic commands on real nodes, without faults and when the home node crashes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use headcount::{Config, Error, HomeRequires, LocalPresence, Node, Presence, TryAgain};
+
+const TIMEOUT: Duration = Duration::from_mins(1);
+
+async fn start(name: &str, seeds: &[&Node], requires: HomeRequires) -> Node {
+    let seeds: Vec<String> = seeds.iter().map(|seed| seed.me().addr.to_string()).collect();
+    let builder = Node::builder(name).listen("127.0.0.1:0").seeds(seeds).home_requires(requires);
+    let node = builder.start().await.expect("a node starts");
+    node.ready().await.expect("it is ready");
+    node
+}
+
+async fn three_nodes(requires: HomeRequires) -> [Node; 3] {
+    let a = start("a", &[], requires).await;
+    let b = start("b", &[&a], requires).await;
+    let c = start("c", &[&a, &b], requires).await;
+    let met = async {
+        for node in [&a, &b, &c] {
+            while node.members().current().len() < 3 {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        }
+    };
+    tokio::time::timeout(TIMEOUT, met).await.expect("the nodes meet");
+    [a, b, c]
+}
+
+/// Retries while the result is `TryAgain`, and panics on any other error.
+async fn retry_ok<T, F: Future<Output = Result<T, Error>>>(call: impl FnMut() -> F) -> T {
+    retry(call).await.unwrap_or_else(|error| panic!("{error}"))
+}
+
+/// Retries while the result is `TryAgain`, and returns any other result.
+async fn retry<T, F: Future<Output = Result<T, Error>>>(mut call: impl FnMut() -> F) -> Result<T, Error> {
+    let tried = async {
+        loop {
+            match call().await {
+                Err(Error::TryAgain(_)) => {}
+                result => return result,
+            }
+        }
+    };
+    tokio::time::timeout(TIMEOUT, tried).await.expect("a result in time")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_job_is_popped_once_although_a_node_crashes() {
+    const JOBS: usize = 3_000;
+    let [a, b, c] = three_nodes(HomeRequires::Any).await;
+    for job in 0..JOBS {
+        a.presence().rpush(format!("jobs-{}", job % 10), job.to_string()).await.unwrap();
+    }
+    let workers: Vec<_> = [&a, &b]
+        .into_iter()
+        .map(|node| {
+            let presence = node.presence();
+            tokio::spawn(async move {
+                let mut taken = Vec::new();
+                for queue in (0..10).map(|n| format!("jobs-{n}")) {
+                    while let Some(job) = retry_ok(|| presence.lpop(&queue)).await {
+                        taken.push(job);
+                    }
+                }
+                taken
+            })
+        })
+        .collect();
+    let on_c = c.presence();
+    for _ in 0..50 {
+        // A job popped by a node that then crashes is not delivered to another node.
+        if let Ok(Some(job)) = on_c.lpop("jobs-9").await {
+            a.presence().sadd("taken by c", job).await.unwrap();
+        }
+    }
+    c.kill();
+    let mut taken: Vec<_> = a.presence().smembers("taken by c").await.unwrap().to_vec();
+    for worker in workers {
+        taken.extend(worker.await.unwrap());
+    }
+    let distinct: BTreeSet<_> = taken.iter().collect();
+    assert_eq!((taken.len(), distinct.len()), (JOBS, JOBS), "each once, none lost");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ids_from_an_atomic_counter_are_unique() {
+    let nodes = three_nodes(HomeRequires::Any).await;
+    let generated = nodes.iter().map(|node| {
+        let ids = node.presence().atomic();
+        tokio::spawn(async move {
+            let mut generated = Vec::new();
+            for _ in 0..200 {
+                generated.push(retry_ok(|| ids.incr("id")).await);
+            }
+            generated
+        })
+    });
+    let mut all = BTreeSet::new();
+    for generated in generated.collect::<Vec<_>>() {
+        all.extend(generated.await.unwrap());
+    }
+    assert_eq!(all, (1..=600).collect::<BTreeSet<i64>>());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_blocked_pop_receives_a_remote_push_and_survives_its_home_node() {
+    let [a, b, c] = three_nodes(HomeRequires::Any).await;
+    let waiting: Vec<_> = (0..8)
+        .map(|queue| {
+            let presence = b.presence();
+            tokio::spawn(async move { presence.brpop([format!("q{queue}"), format!("r{queue}")], TIMEOUT).await })
+        })
+        .collect();
+    assert_eq!(b.presence().blpop("empty", Duration::from_millis(50)).await, Ok(None));
+    c.kill(); // the home of some of them
+    for queue in 0..8 {
+        a.presence().lpush(format!("r{queue}"), queue.to_string()).await.unwrap();
+    }
+    for (queue, waiting) in waiting.into_iter().enumerate() {
+        let (key, job) = waiting.await.unwrap().unwrap().expect("an element");
+        assert_eq!((key, job), (format!("r{queue}").into(), queue.to_string().into()));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lock_is_refused_without_the_required_majority() {
+    let [a, b, c] = three_nodes(HomeRequires::Majority).await;
+    let (on_a, on_b) = (a.presence(), b.presence());
+    assert!(retry_ok(|| on_a.set_nx_ex("lock", "a", 60)).await);
+    assert!(!retry_ok(|| on_b.set_nx("lock", "b")).await);
+    b.kill();
+    c.kill();
+    let refused = async {
+        loop {
+            match a.presence().set_nx("other", "a").await {
+                Err(Error::TryAgain(TryAgain::NoMajority { up: 1, known: 3 })) => return,
+                Ok(true) | Err(_) => tokio::time::sleep(Duration::from_millis(20)).await,
+                Ok(false) => panic!("nobody else can have it"),
+            }
+            a.presence().del("other").await.unwrap();
+        }
+    };
+    tokio::time::timeout(TIMEOUT, refused).await.expect("the missing majority is reported");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refusal_by_a_home_with_lower_limits_names_the_node_and_the_limit() {
+    let mut config = Config::default();
+    "127.0.0.1:0".clone_into(&mut config.listen);
+    config.limits.max_value_bytes = 4;
+    let small = Node::builder("small").config(config).start().await.unwrap();
+    small.ready().await.unwrap();
+    let large = start("large", &[&small], HomeRequires::Any).await;
+    let presence = large.presence();
+    for n in 0.. {
+        // Each node is the home of some of these keys.
+        match retry(|| presence.set_nx(format!("lock-{n}"), "too large there")).await {
+            Ok(set) => assert!(set),
+            Err(Error::RefusedByHome { home, reason }) => {
+                assert!(home == "small" && reason.contains("max_value_bytes"), "{home}: {reason}");
+                assert_eq!(presence.exists(format!("lock-{n}")).await, Ok(0));
+                return;
+            }
+            Err(error) => panic!("{error}"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_presence_without_a_cluster_is_its_own_home() {
+    let presence = LocalPresence::new();
+    assert_eq!(presence.set_nx("lock", "me").await, Ok(true));
+    assert_eq!(presence.set_nx("lock", "you").await, Ok(false));
+    assert_eq!(presence.compare_and_set("lock", Some(b"me"), None).await, Ok(true));
+    assert_eq!(presence.getset("k", "1").await, Ok(None));
+    assert_eq!(presence.atomic().incr("k").await, Ok(2));
+    assert_eq!(presence.owned().set_nx("x", "y").await, Err(Error::HomedOwned));
+    let waiting = {
+        tokio::spawn({
+            let presence = presence.clone();
+            async move { presence.brpop("q", Duration::ZERO).await }
+        })
+    };
+    tokio::task::yield_now().await;
+    presence.rpush("q", ["a", "b"]).await.unwrap();
+    assert_eq!(waiting.await.unwrap(), Ok(Some(("q".into(), "b".into()))));
+    assert_eq!(presence.blpop(["none", "q"], Duration::from_millis(1)).await, Ok(Some(("q".into(), "a".into()))));
+    assert_eq!(presence.blpop("q", Duration::from_millis(1)).await, Ok(None));
+}
